@@ -5,7 +5,7 @@
 ARG PROFILE=dist
 
 # Only the manifests, with empty sources: they change less often than the sources.
-FROM docker.io/library/rust:1.95.0-slim-bookworm AS manifests
+FROM docker.io/library/rust:1.100.1-slim-bookworm AS manifests
 WORKDIR /build
 COPY Cargo.toml Cargo.lock ./
 COPY benchmarks/hot-paths/Cargo.toml benchmarks/hot-paths/Cargo.toml
@@ -23,7 +23,7 @@ RUN find crates ! -type d ! -name Cargo.toml -delete \
     && touch benchmarks/hot-paths/main.rs
 
 
-FROM docker.io/library/rust:1.95.0-slim-bookworm AS build
+FROM docker.io/library/rust:1.100.1-slim-bookworm AS build
 WORKDIR /build
 ARG PROFILE
 

@@ -55,7 +55,7 @@ services:
       HEADCOUNT_ADVERTISE_URL: http://coordinator:3000
       # For Prometheus, which needs no API key there. This port is not published.
       HEADCOUNT_PROBE_LISTEN: 0.0.0.0:3001
-      # The port is published on this machine only. Before you change that, make API keys: docs/operating/keys.md,
+      # The port is published on this machine only. Before you change that, make API keys: docs/operating/security.md,
       # "Introduce API keys".
       HEADCOUNT_INSECURE: "true"
     ports:

@@ -1,4 +1,4 @@
-# Lists the users behind a row of a closing's totals.csv (docs/guides/billing.md). Needs jq and GNU date.
+# Lists the users behind a row of a closing's totals.csv (docs/guides/closing.md). Needs jq and GNU date.
 # Usage: sh billed-users.sh CLOSING TENANT METER FROM
 set -eu
 closing=${1%/} tenant=$2 meter=$3 from=$4

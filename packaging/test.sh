@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs each package of the folder $1 as docs/guides/install.md says: outside the checkout, and with no Rust on the path.
+# Installs each package of the folder $1 as docs/operating/production.md says: outside the checkout, with no Rust on the path.
 # Each of the three with the program must install and answer the README's curls within a minute.
 set -eu
 

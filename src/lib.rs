@@ -1,15 +1,14 @@
 //! The program in parts: settings, commands, the composition of a node, and logs and metrics.
 //!
-//! Invariant: this library serves only `main.rs` and benchmarks.
+//! Invariant: this library serves only `main.rs`, and exports only [`run`], so that the compiler
+//! finds all unused code.
 //!
-//! Your own program should depend on `headcount-client`, with `headcount-model` and
-//! `headcount-net`. This crate and all others are parts of the `headcount` program. What a release
-//! of them has exported keeps working, but is not designed for other uses.
+//! Your own program should depend on `headcount-client`.
 
-pub mod cli;
-pub mod config;
-pub mod node;
+mod cli;
+mod config;
+mod node;
 mod program;
-pub mod telemetry;
+mod telemetry;
 
 pub use program::run;

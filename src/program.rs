@@ -8,22 +8,20 @@ use std::fmt::Display;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
-use clap::FromArgMatches;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
+use headcount_data_dir::DirError;
 use headcount_net::SocketAddress;
 use headcount_runtime::clock::now_ms;
 use tokio::sync::oneshot;
 use tracing_subscriber::EnvFilter;
 
 use crate::cli::{
-    self, ClusterCommand, Command, Demo, DemoArgs, DemoError, EXIT_USAGE, ErrorFormat, Invocation,
+    self, ClusterCommand, Command, Demo, DemoArgs, DemoError, EXIT_USAGE, ErrorFormat,
 };
-use crate::config::{
-    AllServeArgs, CommonArgs, NodeSettings, Reload, SecretArgs, TlsArgs, has_credentials,
-};
+use crate::config::{CommonArgs, Reload, SecretArgs, ServeArgs, TlsArgs, has_credentials};
 use crate::node::{self, Listening, NodeError};
 use crate::telemetry::{self, LogLine};
 
@@ -38,9 +36,9 @@ const UNOPTIMIZED: &str = "this program is unoptimized and many times slower; fo
 pub fn run(args: ArgsOs) -> ExitCode {
     headcount_allocator::limit_retained_memory();
     forbid_core_dumps();
-    let (format, invocation) = cli::parse_invocation(args);
-    let invocation = match invocation {
-        Ok(invocation) => invocation,
+    let (format, command) = cli::parse(args);
+    let command = match command {
+        Ok(command) => command,
         Err(error) => return failed(error, format, EXIT_USAGE),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -50,7 +48,7 @@ pub fn run(args: ArgsOs) -> ExitCode {
         Ok(runtime) => {
             let status = runtime.block_on(async {
                 match node::signals::exit_on_signal_if_init() {
-                    Ok(()) => execute(invocation, format).await,
+                    Ok(()) => execute(command, format).await,
                     Err(error) => failed(format!("signals can't be received: {error}"), format, 1),
                 }
             });
@@ -72,14 +70,21 @@ fn forbid_core_dumps() {
     let _ = setrlimit(Resource::Core, limit);
 }
 
-async fn execute(invocation: Invocation, format: ErrorFormat) -> ExitCode {
-    let retry = invocation.backup_retry;
-    match invocation.command {
-        Command::Serve(_) | Command::Coordinator(_) | Command::Counter(_) => {
-            match NodeSettings::from_arg_matches(&invocation.matches) {
-                Ok(settings) => ran(run_node(settings).await, format),
-                Err(error) => failed(error, format, EXIT_USAGE),
-            }
+async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
+    match command {
+        Command::Serve(args) => {
+            let greet = start_logs(&args.common);
+            ran(serve(*args, Box::new(greet)).await, format)
+        }
+        Command::Coordinator(args) => {
+            let greet = start_logs(&args.common);
+            let reload = reload(&args.common, &args.cluster.secret);
+            ran(node::coordinator(*args, reload, greet).await, format)
+        }
+        Command::Counter(args) => {
+            let greet = start_logs(&args.common);
+            let reload = reload(&args.common, &args.cluster.secret);
+            ran(node::counter(*args, reload, greet).await, format)
         }
         Command::Demo(args) => match demo(&args).await {
             Ok(ended) => ran(ended, format),
@@ -117,31 +122,10 @@ async fn execute(invocation: Invocation, format: ErrorFormat) -> ExitCode {
         Command::Cluster {
             command: ClusterCommand::Seal(args),
         } => asked(cli::seal_cluster(&args).await, format),
-        Command::Backup(args) => asked(cli::backup_retrying(&args, retry).await, format),
+        Command::Backup(args) => asked(cli::backup(&args).await, format),
         Command::Restore(args) => asked(cli::restore(&args), format),
         Command::Completions(args) => ExitCode::from(u8::from(!cli::completions(&args))),
         Command::Man(args) => done(cli::man(&args), format),
-    }
-}
-
-async fn run_node(settings: NodeSettings) -> Result<(), NodeError> {
-    match settings {
-        NodeSettings::Serve(settings) => {
-            let greet = start_logs(&settings.exported.common);
-            serve(*settings, Box::new(greet)).await
-        }
-        NodeSettings::Coordinator(settings) => {
-            let args = &settings.exported;
-            let greet = start_logs(&args.common);
-            let reload = reload(&args.common, &args.cluster.secret);
-            node::coordinator_with(*settings, reload, greet).await
-        }
-        NodeSettings::Counter(settings) => {
-            let args = &settings.exported;
-            let greet = start_logs(&args.common);
-            let reload = reload(&args.common, &args.cluster.secret);
-            node::counter_with(*settings, reload, greet).await
-        }
     }
 }
 
@@ -154,8 +138,7 @@ async fn load(args: &cli::LoadArgs, format: ErrorFormat) -> ExitCode {
 
 async fn bench(args: &cli::BenchArgs, format: ErrorFormat) -> ExitCode {
     let output = &mut std::io::stdout();
-    let run =
-        headcount_loadgen::run_with_warning(&args.node.url, &args.key.key, &args.load, output);
+    let run = headcount_loadgen::run(&args.node.url, &args.key.key, &args.load, output);
     let ended = run.await;
     // Warn next to the results, but not after an error, which must stay one line.
     if IS_UNOPTIMIZED && ended.is_ok() {
@@ -169,18 +152,18 @@ async fn bench(args: &cli::BenchArgs, format: ErrorFormat) -> ExitCode {
 
 /// Runs the whole service. Boxing lets `serve` and `demo` share one compiled copy.
 fn serve(
-    settings: AllServeArgs,
+    settings: ServeArgs,
     listening: Box<dyn FnOnce(Listening)>,
 ) -> LocalBoxFuture<'static, Result<(), NodeError>> {
-    let reload = reload(&settings.exported.common, &settings.exported.secret);
-    node::serve_with(settings, reload, listening).boxed_local()
+    let reload = reload(&settings.common, &settings.secret);
+    node::serve(settings, reload, listening).boxed_local()
 }
 
 /// Runs a service, and fills it once it listens. Returns how the service ended.
 async fn demo(args: &DemoArgs) -> Result<Result<(), NodeError>, DemoError> {
     let demo = Demo::new()?;
     let settings = demo.settings(args)?;
-    let common = &settings.exported.common;
+    let common = &settings.common;
     telemetry::start_logs(EnvFilter::new(&common.log), common.log_format);
     let (tell, listening) = oneshot::channel();
     let filled = async {
@@ -288,7 +271,9 @@ fn asked(result: Result<bool, impl Display>, format: ErrorFormat) -> ExitCode {
 /// Exit status of a node.
 fn ran(result: Result<(), NodeError>, format: ErrorFormat) -> ExitCode {
     match result {
-        Err(error @ NodeError::Setting { .. }) => failed(error, format, EXIT_USAGE),
+        Err(error @ (NodeError::Setting { .. } | NodeError::Dir(DirError::Setting { .. }))) => {
+            failed(error, format, EXIT_USAGE)
+        }
         ended => done(ended, format),
     }
 }

@@ -5,8 +5,8 @@
 mod logs;
 pub(crate) mod terminal;
 
-pub use headcount_telemetry::*;
-pub use logs::{LogFormat, LogLine, set_log_filter, start_logs};
+pub(crate) use headcount_telemetry::*;
+pub(crate) use logs::{LogFormat, LogLine, set_log_filter, start_logs};
 
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 #[cfg(target_os = "linux")]
@@ -21,7 +21,7 @@ const ITEMS_BUCKETS: [f64; 9] = [
 ///
 /// # Errors
 /// A recorder is already installed.
-pub fn start_metrics() -> Result<PrometheusHandle, BuildError> {
+pub(crate) fn start_metrics() -> Result<PrometheusHandle, BuildError> {
     let handle = PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &SECONDS_BUCKETS)?
         .set_buckets_for_metric(Matcher::Full(BATCH_ITEMS.into()), &ITEMS_BUCKETS)?
@@ -35,7 +35,7 @@ pub fn start_metrics() -> Result<PrometheusHandle, BuildError> {
 
 /// Sets the metrics of the process itself: `process_resident_memory_bytes` and the others that
 /// Prometheus' client libraries have.
-pub fn report_process() {
+pub(crate) fn report_process() {
     #[cfg(target_os = "linux")]
     Collector::default().collect();
 }

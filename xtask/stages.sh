@@ -54,7 +54,8 @@ LONGEST='disk::tests::crash::full::a_disk_that disk::run::block::tests::blocks_s
 BROWSER='dashboard:: proxied_names::the_dashboard partitions::the_dashboard moves::operators_see
     status::the_status_names_the_counter_and_the_cause'
 MAIN_BROWSER='dashboard::people_see_and_count dashboard::people_sign_in dashboard::people_go_from_a_number
-    dashboard::people_void_erase dashboard::only_pages dashboard::every_page_follows'
+    dashboard::people_void_erase dashboard::only_pages dashboard::every_page_follows
+    dashboard::every_panel_link dashboard::outages::old_numbers'
 
 # These compare the simulator's model of RabbitMQ with faulty brokers.
 MODEL='model::a_broker_with_a_fault model::a_queue_without_its_majority'
@@ -199,8 +200,9 @@ stage_clippy() {
 
 stage_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps --workspace --document-private-items; }
 
-# The last release, whose exported items the client must keep. The other crates change freely.
-RELEASE=e70b870a
+# The commit whose exported items the client must keep: the last release, or the last break that the changelog names.
+# The other crates change freely.
+RELEASE=bdc9d90b
 
 # Describes the client of the workspace in $1, as JSON in $2/doc. cargo-semver-checks would do so without the lock
 # file. The format is unstable, but the compiler is pinned.
@@ -306,7 +308,7 @@ sim() {
 # Optimizing the simulator takes longer than these runs.
 stage_simulator() {
     profile=dev
-    sim --scenarios --seeds 13
+    sim --scenarios --seeds 14
     sim --readings --seeds 1000000 --limit-s 10
     sim --readings --expiry --seeds 2
     sim --spends --seeds 4

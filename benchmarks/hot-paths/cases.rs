@@ -11,13 +11,11 @@ use std::time::Duration;
 use headcount_auth::{Asker, ClusterSecret, RequestHead, Verifier};
 use headcount_coordinator::{AdmissionLimits, Coordinator, CoordinatorOptions, ReadOptions};
 use headcount_counter::{CounterTask, apply};
-use headcount_keys::{Keys, NewKey, Scope};
+use headcount_keys::{KeyScope, Keys, NewKey};
 use headcount_log::wire::{decode, encode};
-use headcount_model::{
-    BarrierEpochs, Batch, Entropy, Epoch, ItemHash, Partition, Partitioning, Position, TenantItems,
-    Token,
-};
-use headcount_parse::{parse_json, parse_ndjson};
+use headcount_model::{ItemHash, Partition, TenantItems};
+use headcount_parse::{BodySpec, Encoding, Format, Invalid};
+use headcount_replication::{BarrierEpochs, Batch, Entropy, Epoch, Position, Token};
 use headcount_rpc::messages::{CountsAnswers, CountsGroup, Message, Request};
 use headcount_rpc::{Answers, CountsQuery, ReadRequirement};
 use headcount_runtime::supervisor::Supervisor;
@@ -43,17 +41,22 @@ pub fn all(meter: &mut Meter) {
 }
 
 fn bodies(meter: &mut Meter) {
+    let items = |format, body: &[u8]| {
+        let (kind, encoding) = (headcount_model::PostKind::Items, Encoding::Plain(format));
+        let spec = BodySpec::new(kind, encoding, ITEMS as usize);
+        headcount_parse::parse(&spec, body, 0, Invalid::RefusesAll.into())
+    };
     let one = fixtures::item_json(5).into_bytes();
     let parse = |body: &mut &Vec<u8>| {
         for _ in 0..100 {
-            black_box(parse_json(black_box(body), 1)).expect("an item");
+            black_box(items(Format::Json, black_box(body))).expect("an item");
         }
     };
     meter.case("parse_item_100_times", 100, || &one, parse);
     let (array, ndjson) = (fixtures::array(), fixtures::ndjson());
-    let parse = |body: &mut &Vec<u8>| parse_json(body, ITEMS as usize).expect("items");
+    let parse = |body: &mut &Vec<u8>| items(Format::Json, body).expect("items");
     meter.case("parse_array_1000", ITEMS, || &array, parse);
-    let parse = |body: &mut &Vec<u8>| parse_ndjson(body, ITEMS as usize).expect("items");
+    let parse = |body: &mut &Vec<u8>| items(Format::Ndjson, body).expect("items");
     meter.case("parse_ndjson_1000", ITEMS, || &ndjson, parse);
     let ids: Vec<String> = (0..ITEMS).map(fixtures::id).collect();
     let hash = |ids: &mut &Vec<String>| {
@@ -181,12 +184,7 @@ pub fn waiting(meter: &mut Meter) {
 
 fn reads(meter: &mut Meter) {
     let tenants = CountsQuery((0..10).map(fixtures::tenant).collect());
-    let read = ReadOptions {
-        consistency: Default::default(),
-        after: None,
-        also_after: Vec::new(),
-        timeout: Duration::from_secs(60),
-    };
+    let read = ReadOptions::new(Default::default(), Duration::from_secs(60));
     let counts = |(runtime, coordinator): &mut (Runtime, Coordinator)| {
         for _ in 0..20 {
             let counts = runtime.block_on(coordinator.read(&tenants, &read));
@@ -207,7 +205,7 @@ fn reads(meter: &mut Meter) {
 fn access(meter: &mut Meter) {
     let new = NewKey {
         name: "writer".to_owned(),
-        scopes: vec![Scope::Write],
+        scopes: vec![KeyScope::Write],
         ..NewKey::default()
     };
     let (key, text) = new.make().expect("a key");
@@ -267,7 +265,6 @@ fn coordinator() -> (Runtime, Coordinator) {
         let coordinator = Coordinator::new(
             Epoch(1),
             BarrierEpochs::new(Epoch(2), Entropy::default),
-            Partitioning::SINGLE,
             &log,
             vec!["c".to_owned()],
             options,

@@ -4,13 +4,12 @@
 //! gets it, so every measurement starts from the same state.
 
 use headcount_counter::apply;
-use headcount_model::{
-    Batch, BatchId, Epoch, ItemHash, Partition, Partitioning, TenantItems, TenantName,
-};
+use headcount_model::{ItemHash, TenantItems, TenantName};
+use headcount_replication::{Batch, BatchId, Epoch};
+use headcount_store::Store;
 use headcount_store::data_dir::{DataDir, ExpectedOwner, LOCAL_COUNTER};
 use headcount_store::disk::{DiskOptions, DiskStore};
 use headcount_store::memory::MemoryStore;
-use headcount_store::{Store, StoreShape};
 use std::ops::Range;
 use tempfile::TempDir;
 
@@ -25,11 +24,6 @@ pub const SMALL_MEMORY_BYTES: usize = 2 * 4_096 * 48;
 
 /// Number of keys in such a memtable.
 pub const SMALL_TABLE_KEYS: u32 = 3_584;
-
-/// One partition, as every cluster has today.
-pub const SHAPE: StoreShape = StoreShape {
-    partitioning: Partitioning::SINGLE,
-};
 
 /// The id of the item `number`, as long as a UUID.
 pub fn id(number: u32) -> String {
@@ -76,7 +70,6 @@ pub fn groups(items: Range<u32>) -> Vec<TenantItems> {
 /// The id of the batch `sequence` of the only epoch.
 pub fn batch_id(sequence: u64) -> BatchId {
     BatchId {
-        partition: Partition(0),
         epoch: Epoch(7),
         sequence,
     }
@@ -90,7 +83,7 @@ pub fn batch(items: Range<u32>) -> Batch {
 
 /// An in-memory store with the first `items` items.
 pub fn memory_store(items: u32) -> MemoryStore {
-    let mut store = MemoryStore::new(SHAPE);
+    let mut store = MemoryStore::default();
     apply(&mut store, &batch(0..items)).expect("memory never fails");
     store.commit().expect("memory never fails");
     store
@@ -120,7 +113,6 @@ pub fn disk_store(memory_bytes_max: usize, items: u32) -> Disk {
         cluster: Some(1),
         counter: LOCAL_COUNTER.to_owned(),
         adopt: false,
-        partitioning: Partitioning::SINGLE,
         now_ms: 0,
     };
     let data_dir = DataDir::open(dir.path(), &owner).expect("opens");
@@ -128,7 +120,7 @@ pub fn disk_store(memory_bytes_max: usize, items: u32) -> Disk {
         memory_bytes_max,
         ..DiskOptions::default()
     };
-    let mut store = DiskStore::open(data_dir, SHAPE, options).expect("opens");
+    let mut store = DiskStore::open(data_dir, options).expect("opens");
     let mut first = 0;
     while first < items {
         let next = (first + SMALL_TABLE_KEYS).min(items);

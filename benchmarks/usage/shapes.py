@@ -100,7 +100,7 @@ class Readings:
             if cost
         )
         for found, right in itertools.zip_longest(invoice, expected):
-            expect("a line of the invoice run", found, right)
+            expect("a line of the live totals", found, right)
 
     def figures(self, ingest_seconds: float, cpu_seconds: float, invoice_seconds: float) -> Figures:
         return {
@@ -128,7 +128,7 @@ def invoice_run(service: Headcount) -> tuple[Invoice, float]:
 
 
 def headcount(readings: Readings, program: str) -> Figures:
-    """The invoice run follows a restart, so only the page cache helps it."""
+    """The live totals are read after a restart, so only the page cache helps them."""
     with serve(program) as service:
         before = service.ticks()
         ingest = service.post("/readings", readings.bodies())

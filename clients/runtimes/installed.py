@@ -1,13 +1,8 @@
-"""Where install.sh has put the runtimes."""
+"""Where `cargo xtask` has put the packages of package.json."""
 
 import os
 from pathlib import Path
 
 from harness import TARGET
 
-RUNTIMES = Path(os.environ.get("TOOLS", TARGET / "tools")) / "runtimes"
-MODULES = RUNTIMES / "node_modules"
-
-
-def node_program(release: int) -> Path:
-    return RUNTIMES / f"node-{release}/bin/node"
+MODULES = Path(os.environ.get("TOOLS", TARGET / "tools")) / "runtimes/node_modules"

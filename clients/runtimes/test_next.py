@@ -1,4 +1,4 @@
-"""A production build of Next.js 14 caches neither reads nor posts, in either of its runtimes."""
+"""A production build of Next.js caches neither reads nor posts, in either of its runtimes."""
 
 import os
 import re
@@ -7,16 +7,16 @@ import subprocess
 from pathlib import Path
 
 import httpx
-from harness import WAIT_MAX_S, Proxy, run, until
-from installed import MODULES, node_program
+import pytest
+from harness import NODE, WAIT_MAX_S, Proxy, run, until
+from installed import MODULES
 
 pytest_plugins = ["conftest"]
 
-NEXT = [node_program(24), MODULES / "next/dist/bin/next"]
+NEXT = [NODE, "node_modules/next/dist/bin/next"]
 # Without these, Next.js contacts its makers and the registry.
 OFFLINE = {"NEXT_TELEMETRY_DISABLED": "1", "NEXT_IGNORE_INCORRECT_LOCKFILE": "1"}
 CONFIG = """module.exports = {
-  outputFileTracing: false,
   experimental: { cpus: 1 },
   webpack: (config) => ({ ...config, cache: false, optimization: { ...config.optimization, minimize: false } }),
 };"""
@@ -33,15 +33,17 @@ export default async function Page() {{
 RUNTIMES = ["nodejs", "edge"]
 
 
-def test_pages_post_and_show_the_current_count(app: Path, proxy: Proxy, tmp_path: Path) -> None:
+@pytest.mark.parametrize("bundler", ["turbopack", "webpack"])
+def test_pages_post_and_show_the_current_count(app: Path, proxy: Proxy, tmp_path: Path, bundler: str) -> None:
     site, log, env = tmp_path / "site", tmp_path / "log", {**os.environ, **OFFLINE}
-    (tmp_path / "node_modules").symlink_to(MODULES)
+    # Turbopack follows no link out of the project.
+    shutil.copytree(MODULES, site / "node_modules", symlinks=True, ignore=shutil.ignore_patterns("*workerd*", "*.map"))
     shutil.copytree(app / "node_modules/headcount", site / "node_modules/headcount")
     pages = {f"app/{runtime}/page.js": PAGE.format(runtime=runtime, url=proxy.url) for runtime in RUNTIMES}
     for name, text in {"package.json": "{}", "next.config.js": CONFIG, "app/layout.js": LAYOUT, **pages}.items():
         (site / name).parent.mkdir(parents=True, exist_ok=True)
         (site / name).write_text(text)
-    built = run(*NEXT, "build", "--no-lint", cwd=site, env=env)
+    built = run(*NEXT, "build", f"--{bundler}", cwd=site, env=env)
     assert "not supported in the Edge Runtime" not in built.stdout + built.stderr
 
     start = [*NEXT, "start", "--hostname", "127.0.0.1", "--port", "0"]

@@ -27,7 +27,7 @@ TARGET = Path(os.environ.get("TARGET", ROOT / "target"))
 PROGRAM = os.environ.get("CLIENTS_PROGRAM", TARGET / "debug/headcount")
 EXAMPLES = Path(os.environ.get("CLIENTS_EXAMPLES", TARGET / "debug/examples"))
 PYTHON = os.environ.get("CLIENTS_PYTHON", sys.executable)
-NODE = os.environ.get("CLIENTS_NODE", "node")
+NODE = "node"
 # Only a test that fails waits this long.
 WAIT_MAX_S = 300
 

@@ -55,7 +55,7 @@ let addresses = {[HANGING, LIVE]}, onRequest;
 (await import("node:dns")).default.lookup = (_, {{ all }}, done) => setImmediate(
     done, null, ...(all ? [addresses.map((address) => ({{ address, family: 4 }}))] : [addresses[0], 4]));
 new Headers();
-const key = [2, 1].map((version) => Symbol.for(`undici.globalDispatcher.${{version}}`)).find((key) => globalThis[key]);
+const key = Symbol.for("undici.globalDispatcher.2");
 const Agent = globalThis[key].constructor, {{ dispatch }} = Agent.prototype, hosts = [];
 Agent.prototype.dispatch = function (request, handler) {{
     hosts.push(new URL(request.origin).hostname);

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 import httpx
-from harness import Driver, Proxy, answer, problem
+from harness import Driver, Proxy, problem
 
 # 2025-05-01T22:30:00Z, which is 2 May in Berlin.
 TIME = 1746138600
@@ -36,12 +36,3 @@ def test_windows_and_cohorts_include_what_was_added(client: Driver, proxy: Proxy
     proxy.faults = [problem(503, "unavailable"), doubtful]
     inexact = client("cohorts", "ac", *DAYS)["inexact"]
     assert (inexact["erased"], inexact["warnings"], len(inexact["cohorts"])) == (True, ["look"], 3)
-
-
-def test_an_earlier_release_is_asked_to_upgrade(client: Driver, proxy: Proxy) -> None:
-    unknown = {"type": "urn:headcount:problem:invalid-parameter", "detail": 'Unknown parameter "window". Known: from.'}
-    proxy.faults = [answer(400, json=unknown)] * 2 + [problem(404, "not-found")] * 2
-    for method in ("rolling", "rolling_by_tenant"):
-        assert "no rolling windows yet, so upgrade" in client("why", method, "a", *DAYS, 2)
-    for tenant in ("a", "a/b"):
-        assert "no cohorts yet, so upgrade" in client("why", "cohorts", tenant, *DAYS)

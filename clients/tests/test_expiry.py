@@ -47,12 +47,10 @@ def test_lookups_and_lists_have_what_stays(client, expired):
 
 
 @pytest.mark.parametrize("client", ["python", "asyncio", "typescript"], indirect=True)
-def test_the_horizon_is_absent_until_an_expiry_and_in_older_releases(client, service, proxy):
+def test_the_horizon_is_absent_until_an_expiry(client, service):
     assert client("horizon") is None
     service.http.post("/expire", params={"before": HORIZON}).raise_for_status()
     assert datetime.fromisoformat(client("horizon")) == datetime.fromisoformat(HORIZON)
-    proxy.faults = [problem(404, "not-found"), answer(404)]
-    assert [client("horizon"), client("horizon")] == [None, {"status": 404}]
 
 
 def test_python_errors_have_the_horizon(python, expired, proxy):

@@ -1,4 +1,4 @@
-"""The recipes of docs/guides/spool.md, each in its real host."""
+"""The recipes of the clients' READMEs, each in its real host."""
 
 import contextlib
 import os
@@ -21,8 +21,9 @@ USERS = [f"user-{n}" for n in range(6)]
 GUNICORN = ["--bind=fd://{}", "--no-control-socket"]
 # Debian's, which has its own Python. The variable names another.
 UWSGI = os.environ.get("CLIENTS_UWSGI", "uwsgi_python3")
-UWSGI_FLAGS = re.search(r"`uwsgi (.*?)`", (ROOT / "docs/guides/spool.md").read_text())[1].split()
-RECIPES = re.findall(r"```\w+\n((?:#|//) ([\w.]+):? ?(.*?)\n.*?)```", (ROOT / "docs/guides/spool.md").read_text(), re.S)
+READMES = "".join((ROOT / f"clients/{it}/README.md").read_text() for it in ["python", "typescript"])
+UWSGI_FLAGS = re.search(r"`uwsgi (.*?)`", READMES)[1].split()
+RECIPES = re.findall(r"```\w+\n((?:#|//) ([\w.]+):? ?(.*?)\n.*?)```", READMES, re.S)
 
 
 @pytest.fixture

@@ -13,8 +13,8 @@ from httpx import Response
 def readme(directory, language):
     blocks = re.findall(rf"```{language}\n(.*?)```", (ROOT / directory / "README.md").read_text(), re.S)
     assert blocks
-    # test_reserve_fastapi.py runs that application in its server.
-    return "\n".join(block for block in blocks if not block.startswith("# chat.py"))
+    # test_hosts.py and test_reserve_fastapi.py run the blocks that name a file, each in its host.
+    return "\n".join(block for block in blocks if not re.match(r"# \w+\.py: ", block))
 
 
 def test_readme_of_python(app, proxy, tmp_path):
@@ -285,6 +285,8 @@ def test_typescript_reads_no_other_name(node):
 
 
 def test_typescript_loads_as_commonjs(app, proxy, service):
+    """Unlike Node.js, Jest cannot `require` an ES module without a flag, so the package has a second build."""
+
     def use(id):
         return f"""const client = new Client("{proxy.url}", {{ spool: "commonjs-spool" }});
             await client.add("a", "{id}"); await client.close();"""
@@ -293,7 +295,8 @@ def test_typescript_loads_as_commonjs(app, proxy, service):
     for module, resolution in (("commonjs", "node10"), ("node16", "node16")):
         (app / "old.cts").write_text(f'import {{ Client }} from "headcount"; (async () => {{ {use(resolution)} }})();')
         flags = ["--strict", "--skipDefaultLibCheck", "--target", "es2020", "--module", module]
-        run(tools / "tsc", *flags, "--moduleResolution", resolution, "old.cts", cwd=app)
+        flags += ["--moduleResolution", resolution, "--ignoreDeprecations", "6.0"]
+        run(tools / "tsc", *flags, "old.cts", cwd=app)
         run(NODE, "old.cjs", cwd=app)
     (app / "a.test.js").write_text(
         f'const {{ Client }} = require("headcount"); test("adds", async () => {{ {use("jest")} }}, 300_000);'
@@ -302,11 +305,12 @@ def test_typescript_loads_as_commonjs(app, proxy, service):
     assert service.count("a") == 3
 
 
-def test_typescript_programs_of_every_release_compile(app):
+def test_typescript_programs_of_every_release_since_0_10_compile(app):
     """Each program compiled with the client of its release. If one fails, change the client, not the program."""
     programs = sorted(shutil.copytree(ROOT / "clients/tests/releases", app / "releases").glob("*.mts"))
     releases = set(re.findall(r"^## (\d+\.\d+)", (ROOT / "CHANGELOG.md").read_text(), re.M))
-    assert {program.stem for program in programs} == releases, "each release needs a program"
+    promised = {release for release in releases if tuple(map(int, release.split("."))) >= (0, 10)}
+    assert {program.stem for program in programs} == promised, "each release since 0.10 needs a program"
     flags = ["--strict", "--declaration", "--skipDefaultLibCheck", "--target", "es2022", "--module", "nodenext"]
     run(TARGET / "tools/web/node_modules/.bin/tsc", *flags, *programs, cwd=app)
 

@@ -1,6 +1,6 @@
 """The Python examples and the sweep of docs/guides/limits.md.
 
-Invariant: the code comes from the guide. Only addresses, dates, the cap's period and the model's stream are replaced.
+Invariant: the code comes from the guide. Only addresses, dates, periods, deadlines and the model's stream are replaced.
 """
 
 import json
@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 from harness import PROGRAM, PYTHON, ROOT, WAIT_MAX_S, Proxy, Service, run, until
+from httpx import Response
 
 GUIDE = (ROOT / "docs/guides/limits.md").read_text()
 (SWEEP,) = re.findall(r"```sh\n(headcount readings .*?)```", GUIDE, re.S)
@@ -93,6 +94,35 @@ def test_a_disconnect_bills_the_prompt(python: Callable[[str], object], chunks: 
         with unittest.TestCase().assertRaises(ConnectionResetError):
             exec({recipe.replace('["Hello", "world"]', "disconnecting()")!r})
         assert client.meter("globex", "tokens", "2025-01-01").total == 100 + {chunks}
+    """)
+
+
+@pytest.mark.parametrize("arrives", ["before", "after"])
+def test_zeros_cancel_a_doubtful_spend_without_the_scope_delete(
+    python: Callable[[str], object], service: Service, proxy: Proxy, arrives: str
+) -> None:
+    (recipe,) = (it for it in EXAMPLES if "def admit_job" in it)
+    recipe = recipe.split("print(")[0].replace("deadline=2", f"deadline={WAIT_MAX_S}")
+    key = service.require_key()
+    delayed: list[Callable[[], Response]] = []
+
+    def lose_response(forward: Callable[[], Response]) -> None:
+        assert forward().status_code == 200
+
+    proxy.faults += [lose_response if arrives == "before" else delayed.append, lambda _: Response(400)]
+    python(f"""
+        client = Client(url, key={key!r})
+        exec({recipe!r})
+        assert not admit_job("doubtful")
+        client.flush()
+    """)
+    assert [forward().status_code for forward in delayed] == ([409] if arrives == "after" else [])
+    python(f"""
+        client = Client(url, key={key!r})
+        exec({recipe!r})
+        assert client.meter("wayne", "jobs", "2025-01-01").total == 0
+        assert client.meter("wayne", "jobs", "2025-01-01", measure="count").total == 1
+        assert admit_job("next")
     """)
 
 

@@ -67,7 +67,7 @@ def test_a_list_passes_empty_pages_and_is_exact_or_fails(client: Driver, proxy: 
     assert "repeats" in client("why", "readings", "a", {})
     for tenant in ("a", "a/b"):
         proxy.faults = [problem(404, "not-found")]
-        assert "no lists of readings yet, so upgrade the service" in client("why", "readings", tenant, {})
+        assert "a proxy hides the path" in client("why", "readings", tenant, {})
 
 
 def test_python_lists_between_datetimes_in_the_largest_pages(python: Callable[[str], Any], proxy: Proxy) -> None:

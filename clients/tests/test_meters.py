@@ -30,12 +30,11 @@ def groups(usage: dict[str, Any]) -> list[tuple[str, str]]:
     return [(it["dimensions"]["model"], it["total"]) for it in usage["groups"]]
 
 
-def without_meters(proxy: Proxy) -> None:
-    def released(forward: Forward) -> httpx.Response:
-        is_new = "reading" in proxy.seen[-1].path or "meter" in proxy.seen[-1].path
-        return problem(404, "not-found")(forward) if is_new else forward()
+def forbid_readings(proxy: Proxy) -> None:
+    def forbidding(forward: Forward) -> httpx.Response:
+        return problem(403, "forbidden")(forward) if "reading" in proxy.seen[-1].path else forward()
 
-    proxy.faults = [released] * 1000
+    proxy.faults = [forbidding] * 1000
 
 
 def test_amounts_are_exact_and_can_be_corrected_and_voided(client: Driver, proxy: Proxy) -> None:
@@ -132,15 +131,6 @@ def test_digests_keep_all_digits(client: Driver) -> None:
     assert client("meter_by_tenant", "", asked) == [usage]
 
 
-def test_an_earlier_release_refuses_only_readings(client: Driver, proxy: Proxy) -> None:
-    without_meters(proxy)
-    assert all("upgrade the service" in client("why", "meters", tenant) for tenant in ("a", "a/b"))
-    client("add_reading", reading("a", "r", 1))
-    client("add", "a", "event", TIME // 1000)
-    assert client.kept("flush") == ["r"]
-    assert proxy.service.count("a") == 1
-
-
 @pytest.mark.parametrize(("writer", "heir"), [("python", "typescript"), ("typescript", "python")])
 def test_a_spool_keeps_readings_with_their_dates(
     launch: Callable[[str], Driver], writer: str, heir: str, proxy: Proxy, service: Service, tmp_path: Path
@@ -162,7 +152,7 @@ def test_a_spool_keeps_readings_with_their_dates(
     added = datetime.now(timezone.utc)
     time.sleep(0.002)
     assert sorted(files()) == ["items.open", "readings.open"] and b"cost" not in files()["items.open"]
-    without_meters(proxy)
+    forbid_readings(proxy)
     second.open(proxy, spool=str(tmp_path))
     assert second("flush") == {"kept": ["fixed", "now", "secret"]} and service.count("a") == 1
     assert list(files()) == ["refused.readings.open"]

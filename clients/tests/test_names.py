@@ -70,12 +70,12 @@ def test_no_call_reaches_another_name(client: Driver, nginx: SimpleNamespace, se
     assert [service.count(other) for other in ("acme", "a", "b")] == [2, 1, 1]
 
 
-def test_a_release_without_names_in_queries_serves_or_refuses(client: Driver, proxy: Proxy) -> None:
-    def released(forward: Callable[[], httpx.Response]) -> httpx.Response:
-        is_new = proxy.seen[-1].path.split("/")[1] == "tenant"
-        return httpx.Response(404, json={"detail": "no such path"}) if is_new else forward()
+def test_a_proxy_that_hides_names_in_queries_serves_or_refuses(client: Driver, proxy: Proxy) -> None:
+    def hiding(forward: Callable[[], httpx.Response]) -> httpx.Response:
+        is_hidden = proxy.seen[-1].path.split("/")[1] == "tenant"
+        return httpx.Response(404, json={"detail": "no such path"}) if is_hidden else forward()
 
-    proxy.faults = [released] * 100
+    proxy.faults = [hiding] * 100
     plain = "a+b &c=@é.😀"
     for name in (plain, "a/b"):
         client("add", name, name, TIME)

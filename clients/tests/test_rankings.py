@@ -2,7 +2,7 @@
 
 import httpx
 import pytest
-from harness import Driver, Proxy, answer, problem
+from harness import Driver, Proxy
 from test_meters import DAY_MS, GREATEST, MAY, TIME, groups, reading
 
 pytestmark = pytest.mark.parametrize("client", ["python", "asyncio", "typescript"], indirect=True)
@@ -51,11 +51,3 @@ def test_a_total_is_exact_and_of_the_requested_meter(client: Driver, proxy: Prox
     assert client("meter_total", "", MAY)["inexact"]["total"] == "0"
     proxy.faults = [lambda forward: httpx.Response(200, json={**forward().json(), "meter": "other"})]
     assert "another meter" in client("why", "meter_total", "", MAY)
-
-
-def test_an_older_service_is_named_as_the_cause(client: Driver, proxy: Proxy) -> None:
-    proxy.faults = [problem(404, "not-found")]
-    assert "no totals of all tenants yet" in client("why", "meter_total", "", MAY)
-    refusal = {"type": "urn:headcount:problem:invalid-parameter", "detail": 'Unknown parameter "top".'}
-    proxy.faults = [answer(400, json=refusal)]
-    assert "no rankings yet" in client("why", "meter_by_tenant", "", {**MAY, "top": 1})

@@ -21,15 +21,22 @@ LONG = 2**53 + 1
 Reading = dict[str, Any]
 
 
-def block(page: str, text: str) -> str:
-    """The page's only block of commands that contains the text."""
-    blocks: list[str] = re.findall(r"```sh\n(.*?)```", (ROOT / f"docs/guides/{page}.md").read_text(), re.S)
+def section(page: str, heading: str) -> str:
+    """The text from a guide's second-level heading up to the next one."""
+    return (ROOT / f"docs/guides/{page}.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+
+
+def block(page: str, text: str, heading: str | None = None) -> str:
+    """The only block of commands that contains the text, in the page or in one of its sections."""
+    guide = section(page, heading) if heading else (ROOT / f"docs/guides/{page}.md").read_text()
+    blocks: list[str] = re.findall(r"```sh\n(.*?)```", guide, re.S)
     (found,) = (commands for commands in blocks if text in commands)
     return found
 
 
 SET_UP, FINALIZE, RENAME, VOID, PURGE, CHECK = (
-    block("forgetting", text) for text in ["<<END", "--final-before", "rename.py", "void", "purge", "gone.sh"]
+    block("deleting", text, "Forget a person")
+    for text in ["<<END", "--final-before", "rename.py", "void", "purge", "gone.sh"]
 )
 FORGET = FINALIZE + RENAME + VOID + PURGE
 
@@ -123,7 +130,7 @@ def test_undoing_keeps_long_ids_revisions_and_amounts_exact(shell: Shell) -> Non
     bad = {"time": "2025-05-01T14:10:00Z", "dimensions": {"release": "v42"}}
     untouched = reading("no-tokens", cost="1") | bad
     shell.post(reading(str(LONG), LONG + 1, tokens="12345678901234567890.12345678901") | bad, untouched)
-    shell.run(block("undoing", "> bad.ndjson") + block("undoing", "/ 10") * 2)
+    shell.run(block("deleting", "> bad.ndjson") + block("deleting", "/ 10") * 2)
     corrected = reading(str(LONG), LONG + 2, tokens="1234567890123456789.012345678901") | bad
     assert shell.readings() == [corrected, untouched]
 
@@ -173,7 +180,8 @@ def test_no_page_uses_the_json_flag_that_curl_before_7_82_lacks() -> None:
 
 
 def test_examples_send_aliases_as_users() -> None:
-    pages = {ROOT / "README.md", *ROOT.glob("docs/guides/*.md")} - {ROOT / "docs/guides/forgetting.md"}
-    code = "".join(code for page in pages for code in page.read_text().split("```")[1::2])
+    pages = [ROOT / "README.md", *ROOT.glob("docs/guides/*.md")]
+    texts = [page.read_text().replace(section("deleting", "Forget a person"), "") for page in pages]
+    code = "".join(code for text in texts for code in text.split("```")[1::2])
     users = re.findall(r'\buser"?: ?"(.*?)"', code)
     assert users and [user for user in users if not user.startswith("u-")] == []

@@ -270,6 +270,13 @@ def test_a_refusal_of_every_post_is_no_acknowledgement_and_keeps_the_items(clien
         assert client("flush") is None
 
 
+def test_an_outage_that_ends_before_the_probe_blames_no_item(client, proxy):
+    proxy.faults = [answer(200, text="<html>")]
+    client("add", "a", "1")
+    assert client("flush") is None
+    assert client("count", "a") == 1
+
+
 def test_an_item_that_a_firewall_refuses_comes_back_alone(client, proxy):
     proxy.faults = [lambda forward: answer(403)(forward) if b"<script>" in proxy.seen[-1].body else forward()] * 1000
     client("fill", "a", 20)

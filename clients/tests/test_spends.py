@@ -97,28 +97,6 @@ def test_after_a_503_a_spend_tries_the_next_url_and_then_obeys_retry_after(clien
     assert retry.at - first.at >= 1
 
 
-def test_a_spend_skips_a_coordinator_that_is_not_upgraded(client, proxy, second):
-    older = problem(404, "not-found")
-    for faults, expected in [
-        ([], ("refused", False)),
-        ([problem(503, "overloaded")], ("refused", True)),
-        ([older], (404, False)),
-    ]:
-        client.open(proxy, second)
-        proxy.faults, second.faults = [older] * 100, faults
-        assert outcome(client("spend", spend(1, 11))) == expected
-        assert not second.faults
-
-
-def test_a_coordinator_that_is_not_upgraded_still_gets_posts(client, proxy, second):
-    client.open(proxy, second, retry_for=0)
-    proxy.faults = [problem(404, "not-found")]
-    assert outcome(client("spend", spend(1, 1))) == ("admitted", False)
-    second.faults = [problem(503, "overloaded")]
-    client("add", "a", "item")
-    assert (client("flush"), len(proxy.seen)) == (None, 2)
-
-
 def test_a_refusal_or_error_reports_an_earlier_unknown_outcome(client, proxy):
     for fault, may_count in [
         (lose_answer, True),
@@ -137,7 +115,7 @@ def test_a_void_cancels_a_spend_whose_answer_was_lost(client, service, proxy):
     proxy.faults = [lose_answer]
     error = client("spend", spend(1, 4))
     assert (outcome(error), total(service)) == ((None, True), "4")
-    assert "void its id" in error["message"]
+    assert "post zeros at revision 1" in error["message"]
     client.open(proxy)
     client("void_readings", "a", ["1"])
     assert (outcome(client("spend", spend(1, 4))), total(service)) == ((409, False), "0")
@@ -204,7 +182,7 @@ def test_errors_name_their_cause(client, proxy):
     assert outcome(error) == (422, False)
     assert "tokns" in error["message"]
     proxy.faults = [problem(404, "not-found")]
-    assert "upgrade the service" in client("spend", spend(1, 1))["message"]
+    assert "a proxy hides the path" in client("spend", spend(1, 1))["message"]
 
 
 def test_a_spend_neither_flushes_nor_is_queued(client, service, proxy):

@@ -436,7 +436,6 @@ def test_only_what_is_ahead_by_both_clocks_leaves(start, proxy, service):
     [
         ({"code": "time-ahead", "detail": "reworded"}, True),
         ({"code": "invalid", "detail": 'the id "ahead of the clock" is invalid'}, False),
-        ({"detail": "the time is ahead of the clock"}, True),
     ],
 )
 def test_the_code_of_an_error_overrides_its_text(start, proxy, error, stays):

@@ -22,8 +22,6 @@ ODD_NAMES = """
     Berlin CEST EDT Z +02 \u221202:00 GMT+2 UTC+2 GMT+02:00 Etc/GMT+05 Etc/GMT+13 Europe/\u212aiev
 """.split() + ["", " UTC", "UTC\n", "Europe/Berlin "]
 SYSTEM_FILES = {"localtime", "posixrules", "posix/Europe/Berlin", "right/Europe/Berlin", "right/UTC"}
-# The zone data of 2023d corrected the past offsets of these zones. Node.js 18.18 has 2023c.
-CORRECTED_IN_2023D = {"antarctica/casey", "antarctica/vostok"}
 # Clocks changed on these days. For all other zones, every supported runtime has the same rules for that year.
 DAYS = [date(2021, 3, 14), date(2021, 3, 28), date(2021, 9, 5), date(2021, 10, 31), date(2021, 11, 7)]
 ANY_TIME = datetime(2021, 1, 1, tzinfo=timezone.utc)
@@ -101,7 +99,6 @@ def test_clients_take_the_zones_of_the_service(
         ("TypeScript", node(TYPESCRIPT % (proxy.url, file)), lambda tz: tz.lower() in too_new, lambda tz: f'"{tz}"'),
         ("Python", python(PYTHON % file), lambda tz: tz not in system, repr),
     ]
-    has_old_rules = node("console.log(process.versions.tz)").stdout.strip() < "2023d"
     wrong = []
     for language, done, lacks, quoted in clients:
         for (tz, *case), period, line in zip(cases, periods, done.stdout.split("\n")[:-1], strict=True):
@@ -109,8 +106,6 @@ def test_clients_take_the_zones_of_the_service(
                 continue
             seen = json.loads(line)
             is_refused = isinstance(seen, str) and quoted(tz) in seen
-            if language == "TypeScript" and has_old_rules and tz.lower() in CORRECTED_IN_2023D:
-                assert seen[0] <= datetime.fromisoformat(case[1]).timestamp() < seen[1], (tz, case, seen)
-            elif not (is_refused if period is None or lacks(tz) else seen == period):
+            if not (is_refused if period is None or lacks(tz) else seen == period):
                 wrong.append((language, tz, *case, period, seen))
     assert wrong == []

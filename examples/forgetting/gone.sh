@@ -1,4 +1,4 @@
-# Searches all readings and the given folders of books for a name (docs/guides/forgetting.md).
+# Searches all readings and the given folders of books for a name (docs/guides/deleting.md).
 # Exits with 0 only if the whole search ran and found nothing.
 # Usage: sh gone.sh NAME [FOLDER...]
 set -eu

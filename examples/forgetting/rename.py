@@ -2,7 +2,7 @@
 
 Invariant: only the name changes. Each reading keeps its revision, and no amount that counts changes.
 
-Usage: python3 rename.py EXPORT NAME ALIAS (docs/guides/forgetting.md)
+Usage: python3 rename.py EXPORT NAME ALIAS (docs/guides/deleting.md)
 
 A greater revision would tie with the sender's next correction, which could then lose. Within one revision, the least
 values win, then the least dimensions. So the alias must sort before the name, and the values must not sort after the

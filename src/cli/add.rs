@@ -10,14 +10,15 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use super::client::retry::{Retry, RetryArgs, remedy, warn};
-use super::client::target::Target;
+use super::client::connect::connect;
+use super::client::retry::{RetryArgs, remedy, warner};
 use super::output::print::{print, print_json};
 use super::{KeyArgs, UrlArgs};
 use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
-use headcount_client::{ClientError, PublicClient};
+use headcount_client::ClientError;
 use headcount_model::plural::{counted, counted_as};
-use headcount_model::{Decimal, NameError, TenantName, check_item_id, check_meter_name};
+use headcount_model::{Decimal, NameError, PostKind, TenantName, check_item_id, check_meter_name};
+use headcount_service_client::ServiceClient;
 
 /// Maximum number of ids in a request. With the longest names it fits the default limit of a body.
 pub(super) const REQUEST_ITEMS_MAX: usize = 1_000;
@@ -25,7 +26,7 @@ pub(super) const REQUEST_ITEMS_MAX: usize = 1_000;
 /// The arguments of `headcount add`.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
-pub struct AddArgs {
+pub(crate) struct AddArgs {
     /// The coordinator.
     #[command(flatten)]
     pub node: UrlArgs,
@@ -72,7 +73,7 @@ fn event_time(text: &str) -> Result<i64, String> {
 
 /// Why ids were not added.
 #[derive(Debug, Error)]
-pub enum AddError {
+pub(crate) enum AddError {
     /// The tenant or an id is not valid.
     #[error("the {0} {1:?} {2}; nothing was added")]
     Invalid(&'static str, String, NameError),
@@ -141,7 +142,7 @@ fn find_amount(ids: &[String]) -> Option<&String> {
 ///
 /// # Errors
 /// An argument is invalid, or not every id was acknowledged.
-pub async fn add(args: &AddArgs) -> Result<bool, AddError> {
+pub(crate) async fn add(args: &AddArgs) -> Result<bool, AddError> {
     let (Some(tenant), false) = (&args.tenant, args.short_help) else {
         // This prints the help and ends the process.
         let _ = super::parse(["headcount", "add", "--help"].map(Into::into));
@@ -151,7 +152,12 @@ pub async fn add(args: &AddArgs) -> Result<bool, AddError> {
     for id in &args.ids {
         check_item_id(id).map_err(|why| AddError::Invalid("id", id.clone(), why))?;
     }
-    let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
+    let service = connect(
+        &args.node,
+        &args.key,
+        args.retry.retry_for_s,
+        warner(args.json),
+    )?;
     // Clap drops the `--` after which scripts pass arbitrary ids.
     let are_literal = std::env::args_os().any(|arg| arg == "--");
     if let Some(amount) = find_amount(&args.ids).filter(|_| !are_literal) {
@@ -162,16 +168,12 @@ pub async fn add(args: &AddArgs) -> Result<bool, AddError> {
         None => json!({"id": id, "tenant": tenant}),
     };
     let items = Vec::from_iter(args.ids.iter().map(item));
-    let to = Target::adding(args.time.is_some());
-    let posted = post(
-        &client,
-        to,
-        &items,
-        REQUEST_ITEMS_MAX,
-        args.retry,
-        args.json,
-    )
-    .await;
+    let to = if args.time.is_some() {
+        PostKind::Events
+    } else {
+        PostKind::Items
+    };
+    let posted = post(&service, to, &items, REQUEST_ITEMS_MAX).await;
     let new = posted.map_err(|stop| AddError::Stopped {
         accepted: stop.accepted as u64,
         ids: items.len(),
@@ -198,25 +200,23 @@ pub(super) struct Stop {
 /// Posts items in requests of at most `size` until all are acknowledged. Returns the number of new
 /// ids if that is known.
 pub(super) async fn post(
-    client: &PublicClient,
-    target: Target,
+    service: &ServiceClient,
+    target: PostKind,
     items: &[Value],
     mut size: usize,
-    args: RetryArgs,
-    json: bool,
 ) -> Result<Option<u64>, Stop> {
     // The items before `doubted` were in an attempt whose outcome is unknown.
     let (mut accepted, mut doubted, mut new) = (0, 0, Some(0_u64));
-    let mut retry = Retry::new(args);
+    let mut retry = service.retry();
     while let Some(part) = items[accepted..].chunks(size).next() {
         let lines = part.iter().map(|item| item.to_string() + "\n");
         let (body, sent) = (Bytes::from(lines.collect::<String>()), part.len() as u64);
-        let (error, may_count) = match target.post(client, body, false).await {
+        let (error, may_count) = match service.api.post(target, body, false).await {
             Ok(posted) if posted.accepted == sent => {
                 // If a failed attempt counted the ids, its retry reports them as known.
                 let told = posted.new.filter(|&new| doubted <= accepted || new == sent);
                 new = new.zip(told).map(|(sum, told)| sum.saturating_add(told));
-                (accepted, retry) = (accepted + part.len(), Retry::new(args));
+                (accepted, retry) = (accepted + part.len(), service.retry());
                 continue;
             }
             Ok(posted) => {
@@ -236,7 +236,7 @@ pub(super) async fn post(
             size = part.len() / 2;
             continue;
         }
-        let waited = retry.after(error, |text| warn(text, json)).await;
+        let waited = retry.after(error).await;
         waited.map_err(|error| Stop {
             accepted,
             in_doubt: doubted > accepted,

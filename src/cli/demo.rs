@@ -3,7 +3,6 @@
 //! Invariant: generated items never reach real data. The service has a new temporary directory,
 //! whatever the environment says.
 
-use std::convert::Infallible;
 use std::fmt::Write;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::iter::repeat_n;
@@ -17,11 +16,11 @@ use tempfile::TempDir;
 use thiserror::Error;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::client::retry::{Retry, RetryArgs};
 use super::output::print::print;
-use crate::config::{AllServeArgs, address, defaults};
-use headcount_client::{ClientError, PublicClient};
+use crate::config::{ServeArgs, address, defaults};
+use headcount_client::{ClientError, PostKind, PublicClient};
 use headcount_net::SocketAddress;
+use headcount_service_client::{RetryLimits, ServiceClient};
 
 const HISTORY_DAYS: i64 = 120;
 /// Sign-ups start this many days before the history, so that day 0 has returning users.
@@ -29,9 +28,7 @@ const EARLIER_DAYS: i64 = 90;
 const DAY_SECONDS: i64 = 86_400;
 
 /// Retrying also avoids a spurious error if the user stops the demo while data is being loaded.
-const RETRY: RetryArgs = RetryArgs {
-    retry_for_s: Duration::from_secs(10),
-};
+const RETRY_FOR: Duration = Duration::from_secs(10);
 
 /// Each tenant, with its sign-up rate (per 100 working days) on the first day and today.
 const TENANTS: [(&str, i64, i64); 6] = [
@@ -68,7 +65,7 @@ const POST_DAYS: usize = 31;
 
 /// The arguments of `headcount demo`.
 #[derive(Debug, Args)]
-pub struct DemoArgs {
+pub(crate) struct DemoArgs {
     /// Address to listen on; port 0 picks a free port.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:3000", value_parser = address)]
     pub listen: SocketAddress,
@@ -97,7 +94,7 @@ impl Demo {
     }
 
     /// Stops the demo when its terminal closes. A regular node treats SIGHUP as a reload.
-    pub(crate) async fn stop_at_hangup(&self) -> Infallible {
+    pub(crate) async fn stop_at_hangup(&self) -> ! {
         if let Ok(mut hangups) = signal(SignalKind::hangup()) {
             hangups.recv().await;
             let _ = kill_process(getpid(), Signal::TERM);
@@ -106,33 +103,33 @@ impl Demo {
     }
 
     /// The demo service's settings, which ignore the environment.
-    pub(crate) fn settings(&self, args: &DemoArgs) -> Result<AllServeArgs, DemoError> {
-        let mut settings: AllServeArgs = defaults(&["--log", "warn"])?;
-        settings.exported.store.dir.data_dir = self.0.path().join("data");
-        settings.exported.common.listen = args.listen.clone();
-        settings.exported.api.insecure = args.insecure;
+    pub(crate) fn settings(&self, args: &DemoArgs) -> Result<ServeArgs, DemoError> {
+        let mut settings: ServeArgs = defaults(&["--log", "warn"])?;
+        settings.store.dir.data_dir = self.0.path().join("data");
+        settings.common.listen = args.listen.clone();
+        settings.api.insecure = args.insecure;
         Ok(settings)
     }
 
     /// Posts the generated events and readings to `url`, then prints how to view them.
     pub(crate) async fn fill(&self, url: &str) -> Result<(), DemoError> {
-        let client = PublicClient::past_proxies(url)?;
+        let api = PublicClient::past_proxies(url)?;
+        let service = ServiceClient::new(api, RetryLimits::of(RETRY_FOR), |_| ());
         let now = Timestamp::now().as_second();
-        for day in 0..=HISTORY_DAYS {
-            let (body, mut retry) = (Bytes::from(events(day, now)), Retry::new(RETRY));
-            // Today has no events just after midnight.
-            while !body.is_empty()
-                && let Err(failed) = client.post_events(body.clone(), false).await
-            {
-                retry.after(failed.error, |_| ()).await?;
-            }
-        }
-        for days in Vec::from_iter(0..=HISTORY_DAYS).chunks(POST_DAYS) {
-            let body: String = days.iter().map(|day| readings(*day, now)).collect();
-            let (body, mut retry) = (Bytes::from(body), Retry::new(RETRY));
-            while let Err(failed) = client.post_readings(body.clone(), false).await {
-                retry.after(failed.error, |_| ()).await?;
-            }
+        let days = Vec::from_iter(0..=HISTORY_DAYS);
+        let events = days.iter().map(|day| (PostKind::Events, events(*day, now)));
+        let readings = days.chunks(POST_DAYS).map(|days| {
+            let body = days.iter().map(|day| readings(*day, now)).collect();
+            (PostKind::Readings, body)
+        });
+        // Today has no events just after midnight.
+        for (kind, body) in events.chain(readings).filter(|(_, body)| !body.is_empty()) {
+            let body = Bytes::from(body);
+            let post = || async {
+                let posted = service.api.post(kind, body.clone(), false).await;
+                posted.map_err(|failed| failed.error)
+            };
+            service.retried(post).await?;
         }
         // The demo runs even if this can't be written.
         let _ = print(&format!(

@@ -24,43 +24,38 @@ mod taking_back;
 mod usage;
 mod void_check;
 
-pub use add::{AddArgs, AddError, add};
-pub(crate) use admin::backup::backup_retrying;
-pub use admin::backup::{backup, restore};
-pub use admin::keys::{KeyCommand, KeyError, key};
-pub use admin::operator::{
-    OperatorError, accept_loss, remake_queue, remove_counter, seal_cluster, skip_poison,
+pub(crate) use add::add;
+pub(crate) use admin::backup::{backup, restore};
+pub(crate) use admin::keys::key;
+pub(crate) use admin::operator::{
+    accept_loss, remake_queue, remove_counter, seal_cluster, skip_poison,
 };
-pub use admin::operator_args::*;
-pub use admin::repartition::repartition;
-pub use admin::salvage::salvage;
-pub use admin::status::status;
-pub use client::client_args::*;
-pub use client::retry::RetryArgs;
-pub use close::{CloseArgs, CloseError, close};
-pub use counts::export::{
-    ExportArgs, ExportFormat, ListArgs, ListError, TenantsArgs, export, tenants,
-};
-pub use counts::queries::{count, health, verify};
-pub use demo::DemoArgs;
-pub(crate) use demo::{Demo, DemoError};
-pub use load::{AsPosted, LoadArgs, load};
-pub(crate) use output::error_format::EXIT_USAGE;
-pub use output::error_format::ErrorFormat;
-pub use output::print::print;
-pub use parser::command::*;
-pub use parser::manuals::{CompletionsArgs, ManArgs, completions, man};
-pub use placement::{PlacementCommand, placement};
-pub use readings::{ReadingsArgs, ReadingsError, ReadingsFormat, readings};
-pub use spend::{SpendArgs, spend};
-pub use taking_back::*;
-pub use usage::{CohortsArgs, PeriodArgs, UsageArgs, UsageError, ZoneGiven, cohorts, usage};
+pub(crate) use admin::operator_args::*;
+pub(crate) use admin::repartition::repartition;
+pub(crate) use admin::salvage::salvage;
+pub(crate) use admin::status::status;
+pub(crate) use client::client_args::*;
+pub(crate) use client::retry::RetryArgs;
+pub(crate) use close::close;
+pub(crate) use counts::export::{ListArgs, export, tenants};
+pub(crate) use counts::queries::{count, health, verify};
+pub(crate) use demo::{Demo, DemoArgs, DemoError};
+pub(crate) use load::{LoadArgs, load};
+pub(crate) use output::error_format::{EXIT_USAGE, ErrorFormat};
+pub(crate) use output::print::print;
+pub(crate) use parser::command::*;
+pub(crate) use parser::manuals::{completions, man};
+pub(crate) use placement::placement;
+pub(crate) use readings::readings;
+pub(crate) use spend::spend;
+pub(crate) use taking_back::*;
+pub(crate) use usage::{cohorts, usage};
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
 
 use clap::error::{ContextKind, ContextValue};
-use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use clap::{CommandFactory, FromArgMatches};
 
 use crate::config::Sources;
 
@@ -73,24 +68,9 @@ const HELP: [&str; 4] = ["-h", "--help", "-V", "--version"];
 ///
 /// # Errors
 /// A one-line message about an invalid argument or setting.
-pub fn parse(args: impl IntoIterator<Item = OsString>) -> (ErrorFormat, Result<Command, String>) {
-    let (format, parsed) = parse_invocation(args);
-    (format, parsed.map(|invocation| invocation.command))
-}
-
-/// A command, and what its exported arguments lack.
-pub(crate) struct Invocation {
-    pub(crate) command: Command,
-    /// The `--retry-for-s` of `backup`.
-    pub(crate) backup_retry: RetryArgs,
-    /// All values, among them the further settings of a node.
-    pub(crate) matches: ArgMatches,
-}
-
-/// Does the same as [`parse`].
-pub(crate) fn parse_invocation(
+pub(crate) fn parse(
     args: impl IntoIterator<Item = OsString>,
-) -> (ErrorFormat, Result<Invocation, String>) {
+) -> (ErrorFormat, Result<Command, String>) {
     let sources = Sources::new(
         with_command(args.into_iter().collect()),
         std::env::vars_os(),
@@ -110,31 +90,19 @@ pub(crate) fn with_command(mut args: Vec<OsString>) -> Vec<OsString> {
     args
 }
 
-fn command_of(sources: &Sources, format: ErrorFormat) -> Result<Invocation, String> {
+fn command_of(sources: &Sources, format: ErrorFormat) -> Result<Command, String> {
     let mut parser = parser::help::laid_out(sources.layer(CommandLine::command()));
     let matches = parser.try_get_matches_from_mut(sources.args());
     if let Ok(matches) = &matches {
         parser::paths::refuse_urls(&parser, matches, sources)?;
     }
-    let backup = matches
-        .iter()
-        .find_map(|all| all.subcommand_matches("backup"));
-    let retry_for_s = backup.and_then(|flags| flags.get_one(RetryArgs::ID).copied());
-    let backup_retry = RetryArgs {
-        retry_for_s: retry_for_s.unwrap_or_default(),
-    };
-    let parsed =
-        matches.and_then(|matches| Ok((CommandLine::from_arg_matches(&matches)?, matches)));
+    let parsed = matches.and_then(|matches| CommandLine::from_arg_matches(&matches));
     match (parsed, sources.fault()) {
         (Err(error), _) if !error.use_stderr() => error.exit(),
         // Report an unusable source first: it can make required settings appear missing.
         (_, Some(fault)) => Err(fault.clone()),
-        (Ok((CommandLine { command }, matches)), None) => match command.check() {
-            Ok(()) => Ok(Invocation {
-                command,
-                backup_retry,
-                matches,
-            }),
+        (Ok(CommandLine { command }), None) => match command.check() {
+            Ok(()) => Ok(command),
             Err(invalid) => Err(sources.line(invalid.key, invalid.fault)),
         },
         (Err(error), None) => Err(sources

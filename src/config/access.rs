@@ -19,7 +19,7 @@ use headcount_net::SocketAddress;
 
 /// The certificate for HTTPS.
 #[derive(Debug, Clone, Args)]
-pub struct TlsArgs {
+pub(crate) struct TlsArgs {
     /// PEM file with this node's HTTPS certificate, followed by its chain. Reloaded when it
     /// changes. The probe-listen address stays unencrypted.
     #[arg(long, env, value_name = "FILE", default_value = "",
@@ -33,8 +33,7 @@ pub struct TlsArgs {
 
 impl TlsArgs {
     /// The URL for clients of a node that listens at `address`.
-    #[must_use]
-    pub fn url_at(&self, address: &SocketAddress) -> String {
+    pub(crate) fn url_at(&self, address: &SocketAddress) -> String {
         match (address, self.files()) {
             (SocketAddress::Tcp(address), Some(_)) => format!("https://{address}"),
             _ => address.url(),
@@ -52,8 +51,7 @@ impl TlsArgs {
     }
 
     /// The files of the certificate and its key, if there are any.
-    #[must_use]
-    pub fn files(&self) -> Option<(&Path, &Path)> {
+    pub(crate) fn files(&self) -> Option<(&Path, &Path)> {
         self.tls_cert_file
             .as_deref()
             .zip(self.tls_key_file.as_deref())
@@ -62,7 +60,7 @@ impl TlsArgs {
 
 /// Where the API keys of a service are.
 #[derive(Debug, Args)]
-pub struct KeysFileArgs {
+pub(crate) struct KeysFileArgs {
     /// File of API keys, created by headcount key add and reloaded when it changes. For serve, the
     /// default is KEYS in the data directory.
     #[arg(long, env, value_name = "FILE", default_value = "",
@@ -72,7 +70,7 @@ pub struct KeysFileArgs {
 
 /// Where a command finds API keys.
 #[derive(Debug, Args)]
-pub struct KeysPlaceArgs {
+pub(crate) struct KeysPlaceArgs {
     /// Data directory of the service. Defaults to ./headcount-data, if a service has used that.
     #[arg(long, env, value_name = "DIRECTORY", default_value = "",
           value_parser = optional(values::directory))]
@@ -84,8 +82,7 @@ pub struct KeysPlaceArgs {
 
 impl KeysFileArgs {
     /// The configured keys file, or else the default file in `dir`.
-    #[must_use]
-    pub fn file_of(&self, dir: &DataDirArgs) -> KeyFile {
+    pub(crate) fn file_of(&self, dir: &DataDirArgs) -> KeyFile {
         let named = self.keys_file.clone();
         KeyFile::new(named.unwrap_or_else(|| dir.data_dir.join(KEYS_FILE)))
     }

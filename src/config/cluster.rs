@@ -16,14 +16,14 @@ use super::values::{self, FromFile, List, Maybe, optional};
 use super::{CommonArgs, HOUR, InvalidSetting, MS};
 use headcount_auth::ClusterSecret;
 use headcount_log_amqp::{AccessSource, AmqpUrl, BrokerAccess, QueueType};
-use headcount_model::CounterName;
 use headcount_net::SocketAddress;
+use headcount_replication::CounterName;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Settings of a cluster node.
 #[derive(Debug, Args)]
-pub struct ClusterArgs {
+pub(crate) struct ClusterArgs {
     /// Connection to RabbitMQ.
     #[command(flatten)]
     pub broker: BrokerArgs,
@@ -58,7 +58,7 @@ pub struct ClusterArgs {
 
 /// Settings of a connection to RabbitMQ.
 #[derive(Debug, Args)]
-pub struct BrokerArgs {
+pub(crate) struct BrokerArgs {
     /// RabbitMQ URL, such as amqp://user:password@host:5672/vhost or amqps://…; separate several
     /// hosts by commas.
     #[arg(long, env, value_name = "URL", hide_env_values = true,
@@ -88,7 +88,7 @@ pub struct BrokerArgs {
 
 /// The name of a counter.
 #[derive(Debug, Args)]
-pub struct NameArgs {
+pub(crate) struct NameArgs {
     /// Unique name of the counter, such as c1. Never change it: the counter's queue is named after
     /// it.
     #[arg(long, env, value_name = "NAME", default_value = "", value_parser = values::counter)]
@@ -97,7 +97,7 @@ pub struct NameArgs {
 
 /// The secret that nodes share.
 #[derive(Debug, Args)]
-pub struct SecretArgs {
+pub(crate) struct SecretArgs {
     /// File with the shared secret (at least 16 characters) that authenticates nodes and operator
     /// commands. Without a secret, cluster nodes may only listen on loopback.
     #[arg(long, env, value_name = "FILE", default_value = "",
@@ -107,14 +107,12 @@ pub struct SecretArgs {
 
 impl BrokerArgs {
     /// The URLs of the broker; at least one.
-    #[must_use]
-    pub fn urls(&self) -> Vec<AmqpUrl> {
+    pub(crate) fn urls(&self) -> Vec<AmqpUrl> {
         [self.amqp_url.concat(), self.amqp_url_file.content.clone()].concat()
     }
 
     /// A source that rereads the URL and CA files on each use. URLs given directly never change.
-    #[must_use]
-    pub fn access(&self) -> AccessSource {
+    pub(crate) fn access(&self) -> AccessSource {
         let (urls, url_file) = (self.amqp_url.concat(), self.amqp_url_file.path.clone());
         let ca_file = self.amqp_ca_file.path.clone();
         AccessSource::new(move || {

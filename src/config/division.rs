@@ -9,9 +9,8 @@ use headcount_units::whole;
 
 use super::InvalidSetting;
 use super::values::{self, FromFile, Maybe, optional};
-use headcount_model::{
-    BYTE_ORDER_MARK, CounterHistory, CounterName, Division, FirstPlacement, Partition, Partitioning,
-};
+use headcount_model::{BYTE_ORDER_MARK, Partition, Partitioning};
+use headcount_replication::{CounterHistory, CounterName, Division, FirstPlacement};
 
 /// Maximum number of partitions. A coordinator has a few connections to the broker for each.
 const PARTITIONS_MAX: u64 = 256;
@@ -27,7 +26,7 @@ const COUNTERS_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// How a cluster is divided.
 #[derive(Debug, Clone, Args)]
-pub struct DivisionArgs {
+pub(crate) struct DivisionArgs {
     /// Comma-separated counter names. With one partition, list the counters that must receive every
     /// item; others may join. With several partitions, list all initial counters, then each
     /// addition or removal, as in c1,c2,c3,+c4,-c1. A node without this list learns it from a
@@ -56,7 +55,7 @@ pub struct DivisionArgs {
 
 /// The number of partitions.
 #[derive(Debug, Clone, Copy, Args)]
-pub struct PartitionsArgs {
+pub(crate) struct PartitionsArgs {
     /// Number of partitions (shards). Fixed at the first start. Defaults to 1, unless learned from
     /// a coordinator. With 1, every counter holds all items. For serve, auto gives a new data
     /// directory one partition per two cores (at most 8), and keeps an existing directory's number.
@@ -67,8 +66,7 @@ pub struct PartitionsArgs {
 
 impl PartitionsArgs {
     /// The partitions; `None` if they are `auto`.
-    #[must_use]
-    pub fn fixed(self) -> Option<Partitioning> {
+    pub(crate) fn fixed(self) -> Option<Partitioning> {
         self.partitions.unwrap_or(Some(Partitioning::SINGLE))
     }
 }
@@ -77,7 +75,7 @@ impl PartitionsArgs {
 ///
 /// # Errors
 /// The text is not a number in the allowed range.
-pub fn partitions(text: &str) -> Result<Partitioning, String> {
+pub(crate) fn partitions(text: &str) -> Result<Partitioning, String> {
     let count = whole(1..=PARTITIONS_MAX)(text)?;
     Partitioning::new(count).ok_or_else(|| "not a number of partitions".to_owned())
 }
@@ -125,10 +123,20 @@ fn counters_in(text: &str) -> Option<CounterHistory> {
     history.filter(|_| !words.is_empty())
 }
 
+/// The flags that give `division`, for messages.
+pub(crate) fn flags_of(division: &Division) -> String {
+    format!(
+        "--partitions {} --replicas {} --placement {} --counters {}",
+        division.partitioning.count(),
+        division.replicas,
+        format!("{:?}", division.placement).to_lowercase(),
+        division.counters
+    )
+}
+
 impl DivisionArgs {
     /// The counters, and their changes.
-    #[must_use]
-    pub fn counters(&self) -> &CounterHistory {
+    pub(crate) fn counters(&self) -> &CounterHistory {
         match self.counters_file() {
             Some(_) => &self.counters_file.content,
             None => &self.counters,
@@ -136,8 +144,7 @@ impl DivisionArgs {
     }
 
     /// The path of the counters file, if configured.
-    #[must_use]
-    pub fn counters_file(&self) -> Option<&str> {
+    pub(crate) fn counters_file(&self) -> Option<&str> {
         Some(self.counters_file.path.as_str()).filter(|path| !path.is_empty())
     }
 
@@ -145,7 +152,7 @@ impl DivisionArgs {
     ///
     /// # Errors
     /// The file is unreadable or invalid.
-    pub fn read_counters_file(&self) -> Result<CounterHistory, String> {
+    pub(crate) fn read_counters_file(&self) -> Result<CounterHistory, String> {
         counters_file(&self.counters_file.path)
     }
 
@@ -153,7 +160,7 @@ impl DivisionArgs {
     ///
     /// # Errors
     /// `history` does not extend the current history, or is invalid with these settings.
-    pub fn continued(&self, history: CounterHistory) -> Result<Self, String> {
+    pub(crate) fn continued(&self, history: CounterHistory) -> Result<Self, String> {
         if !history.continues(self.counters()) {
             return Err(format!(
                 "the counters were {} and are {history} now: put back what was there, and only \
@@ -170,20 +177,17 @@ impl DivisionArgs {
     }
 
     /// How the items are partitioned.
-    #[must_use]
-    pub fn partitioning(&self) -> Partitioning {
+    pub(crate) fn partitioning(&self) -> Partitioning {
         self.count.fixed().unwrap_or(Partitioning::SINGLE)
     }
 
     /// Whether each counter holds a part of the items only.
-    #[must_use]
-    pub fn are_several(&self) -> bool {
+    pub(crate) fn are_several(&self) -> bool {
         self.partitioning().only().is_none()
     }
 
     /// These settings, with defaults filled in.
-    #[must_use]
-    pub fn whole(&self) -> Division {
+    pub(crate) fn whole(&self) -> Division {
         Division {
             partitioning: self.partitioning(),
             replicas: self.replicas.unwrap_or(REPLICAS_DEFAULT),
@@ -193,26 +197,22 @@ impl DivisionArgs {
     }
 
     /// Whether the counters are set, by name or by a file.
-    #[must_use]
-    pub fn has_counters(&self) -> bool {
+    pub(crate) fn has_counters(&self) -> bool {
         *self.counters() != CounterHistory::default()
     }
 
     /// Whether the counters are set by name, so that they don't change while the node runs.
-    #[must_use]
-    pub fn has_fixed_counters(&self) -> bool {
+    pub(crate) fn has_fixed_counters(&self) -> bool {
         self.has_counters() && self.counters_file().is_none()
     }
 
     /// Whether the partition count is explicitly set to one.
-    #[must_use]
-    pub fn is_undivided(&self) -> bool {
+    pub(crate) fn is_undivided(&self) -> bool {
         self.count.partitions.is_some() && !self.are_several()
     }
 
     /// Whether a counter needs nothing from its coordinators to start.
-    #[must_use]
-    pub fn is_sufficient(&self) -> bool {
+    pub(crate) fn is_sufficient(&self) -> bool {
         self.is_undivided() || self.are_several() && self.has_counters() && self.replicas.is_some()
     }
 
@@ -220,7 +220,7 @@ impl DivisionArgs {
     ///
     /// # Errors
     /// A setting conflicts with the cluster's.
-    pub fn following(&self, cluster: &Division) -> Result<Self, String> {
+    pub(crate) fn following(&self, cluster: &Division) -> Result<Self, String> {
         let count = u64::from(cluster.partitioning.count());
         if count > PARTITIONS_MAX || cluster.replicas as u64 > REPLICAS_MAX {
             return Err(
@@ -244,7 +244,11 @@ impl DivisionArgs {
     ///
     /// # Errors
     /// Which setting is missing, or does not fit.
-    pub fn restoring(&self, of: Partitioning, kept: Option<Division>) -> Result<Self, String> {
+    pub(crate) fn restoring(
+        &self,
+        of: Partitioning,
+        kept: Option<Division>,
+    ) -> Result<Self, String> {
         let mut next = self.clone();
         if *next.count.partitions.get_or_insert(Some(of)) != Some(of) {
             return Err(format!(
@@ -270,7 +274,7 @@ impl DivisionArgs {
     ///
     /// # Errors
     /// The settings differ. The message gives the cluster's settings.
-    pub fn agrees_with(&self, cluster: &Division) -> Result<(), String> {
+    pub(crate) fn agrees_with(&self, cluster: &Division) -> Result<(), String> {
         let (own, theirs) = (self.whole(), &cluster.counters);
         let agrees = (own.partitioning, own.replicas, own.placement)
             == (cluster.partitioning, cluster.replicas, cluster.placement)
@@ -279,11 +283,8 @@ impl DivisionArgs {
             Ok(())
         } else {
             Err(format!(
-                "this cluster has --partitions {} --replicas {} --placement {} --counters \
-                 {theirs}: set the same, or leave them out",
-                cluster.partitioning.count(),
-                cluster.replicas,
-                format!("{:?}", cluster.placement).to_lowercase(),
+                "this cluster has {}: set the same, or leave them out",
+                flags_of(cluster)
             ))
         }
     }
@@ -292,7 +293,7 @@ impl DivisionArgs {
     ///
     /// # Errors
     /// Which setting does not fit such a cluster.
-    pub fn undivided(&self) -> Result<Self, String> {
+    pub(crate) fn undivided(&self) -> Result<Self, String> {
         if self.are_several() {
             Err("this cluster has one partition: leave out --partitions".to_owned())
         } else {
@@ -304,7 +305,7 @@ impl DivisionArgs {
     ///
     /// # Errors
     /// Which setting is missing, or does not fit the defaults of the others.
-    pub fn with_defaults(&self) -> Result<Self, String> {
+    pub(crate) fn with_defaults(&self) -> Result<Self, String> {
         if self.are_several() && !self.has_counters() {
             Err("set counters and replicas as on the coordinators".to_owned())
         } else {

@@ -5,49 +5,19 @@
 
 use tracing_subscriber::filter::{Directive, LevelFilter};
 
-/// Paths of modules that have since become crates. Longer paths must precede their prefixes.
-const RENAMED: [(&str, &str); 11] = [
-    ("headcount::counter::exchange", "headcount_rpc::messages"),
-    ("headcount::log::amqp", "headcount_log_amqp"),
-    ("headcount::client", "headcount_client"),
-    ("headcount::coordinator", "headcount_coordinator"),
-    ("headcount::counter", "headcount_counter"),
-    ("headcount::http", "headcount_http"),
-    ("headcount::log", "headcount_log"),
-    ("headcount::model", "headcount_model"),
-    ("headcount_net", "headcount_net"),
-    ("headcount::store", "headcount_store"),
-    (
-        "headcount_runtime::supervisor",
-        "headcount_runtime::supervisor",
-    ),
-];
-
-/// Rewrites a directive for a former module to the crate that replaced it.
-fn renamed(directive: &str) -> String {
-    let found = RENAMED
-        .iter()
-        .find_map(|(from, to)| Some((to, directive.strip_prefix(from)?)));
-    match found {
-        Some((to, rest)) => format!("{to}{rest}"),
-        None => directive.to_owned(),
-    }
-}
-
 /// The level of everything that a filter does not name.
 pub(super) const DEFAULT: &str = "info";
 
 /// Checks a filter in the syntax of `EnvFilter`, and returns it with a level for everything that it
 /// does not name. A directive without `=` or `[` must be a level.
 pub(super) fn parse(text: &str) -> Result<String, &'static str> {
-    let mut directives: Vec<String> = text
+    let mut directives: Vec<&str> = text
         .split(',')
         .map(str::trim)
         .filter(|directive| !directive.is_empty())
-        .map(renamed)
         .collect();
-    let is_level = |directive: &String| !directive.contains(['=', '[']);
-    let is_right = |directive: &String| {
+    let is_level = |directive: &&str| !directive.contains(['=', '[']);
+    let is_right = |directive: &&str| {
         if is_level(directive) {
             directive.parse::<LevelFilter>().is_ok()
         } else {
@@ -61,7 +31,7 @@ pub(super) fn parse(text: &str) -> Result<String, &'static str> {
         );
     }
     if !directives.iter().any(is_level) {
-        directives.push(DEFAULT.to_owned());
+        directives.push(DEFAULT);
     }
     Ok(directives.join(","))
 }
@@ -111,11 +81,11 @@ mod tests {
         for (text, parts) in [
             ("headcount=debug", &["headcount=debug", "info"][..]),
             (
-                "warn, headcount::http::front=debug",
+                "warn, headcount_http::front=debug",
                 &["headcount_http::front=debug", "warn"],
             ),
             (
-                "headcount::log=debug,headcount::log::amqp=trace",
+                "headcount_log=debug,headcount_log_amqp=trace",
                 &["headcount_log=debug", "headcount_log_amqp=trace", "info"],
             ),
             ("headcount=debug,error,", &["error", "headcount=debug"]),

@@ -1,6 +1,5 @@
 //! The settings of nodes. Each is declared once, here: name, type, default, range, unit and help.
-//! A command has the settings of the groups that its arguments flatten. New settings go into the
-//! private module `further`.
+//! A command has the settings of the groups that its arguments flatten.
 //!
 //! Invariant: every limit of the program is a setting or a named constant. An invalid setting ends
 //! the program before it starts anything, with one line that names the setting, the source of its
@@ -14,7 +13,6 @@
 mod access;
 mod cluster;
 mod division;
-mod further;
 mod log_filter;
 mod reload;
 mod sources;
@@ -22,15 +20,12 @@ mod syntax;
 mod url_list;
 mod values;
 
-pub use access::{KeysFileArgs, KeysPlaceArgs, TlsArgs};
-pub use cluster::{BrokerArgs, ClusterArgs, NameArgs, SecretArgs};
-pub use division::{DivisionArgs, PartitionsArgs, partitions};
-pub(crate) use further::{
-    AllCoordinatorArgs, AllCounterArgs, AllServeArgs, NodeSettings, defaults, with_further_settings,
-};
-pub use reload::Reload;
+pub(crate) use access::{KeysFileArgs, KeysPlaceArgs, TlsArgs};
+pub(crate) use cluster::{BrokerArgs, ClusterArgs, NameArgs, SecretArgs};
+pub(crate) use division::{DivisionArgs, PartitionsArgs, flags_of, partitions};
+pub(crate) use reload::Reload;
 pub(crate) use sources::has_credentials;
-pub use sources::{InvalidSetting, Sources};
+pub(crate) use sources::{InvalidSetting, Sources};
 pub(crate) use values::{address, check_private, counter};
 
 use std::path::PathBuf;
@@ -67,10 +62,17 @@ const STRONG_READS_MAX: usize = 256;
 /// The commands that run a node, with their settings.
 pub(crate) fn nodes() -> [Command; 3] {
     [
-        AllServeArgs::augment_args(Command::new("serve")),
-        AllCoordinatorArgs::augment_args(Command::new("coordinator")),
-        AllCounterArgs::augment_args(Command::new("counter")),
+        ServeArgs::augment_args(Command::new("serve")),
+        CoordinatorArgs::augment_args(Command::new("coordinator")),
+        CounterArgs::augment_args(Command::new("counter")),
     ]
+}
+
+/// The settings that `flags` and the defaults give. The environment is ignored.
+pub(crate) fn defaults<S: Args>(flags: &[&str]) -> Result<S, clap::Error> {
+    let command = S::augment_args(Command::new("headcount").no_binary_name(true));
+    let command = command.mut_args(|arg| arg.env(None::<&str>));
+    S::from_arg_matches(&command.try_get_matches_from(flags)?)
 }
 
 /// The settings of a command: every option with an environment variable, except for the name of the
@@ -82,7 +84,7 @@ pub(crate) fn settings(node: &Command) -> impl Iterator<Item = &Arg> {
 
 /// The settings of `headcount serve`.
 #[derive(Debug, Args)]
-pub struct ServeArgs {
+pub(crate) struct ServeArgs {
     /// Settings of every node.
     #[command(flatten)]
     pub common: CommonArgs,
@@ -102,7 +104,7 @@ pub struct ServeArgs {
 
 /// The settings of `headcount coordinator`.
 #[derive(Debug, Args)]
-pub struct CoordinatorArgs {
+pub(crate) struct CoordinatorArgs {
     /// Settings of every node.
     #[command(flatten)]
     pub common: CommonArgs,
@@ -137,7 +139,7 @@ pub struct CoordinatorArgs {
 #[derive(Debug, Args)]
 // A free port: nodes discover a counter's address, and several counters may run on one machine.
 #[command(mut_arg("listen", |arg| arg.default_value("127.0.0.1:0")))]
-pub struct CounterArgs {
+pub(crate) struct CounterArgs {
     /// Settings of every node.
     #[command(flatten)]
     pub common: CommonArgs,
@@ -168,7 +170,7 @@ pub struct CounterArgs {
 
 /// Settings of every node.
 #[derive(Debug, Args)]
-pub struct CommonArgs {
+pub(crate) struct CommonArgs {
     /// TOML file with settings.
     #[arg(long, env, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -227,7 +229,7 @@ pub(crate) const DEFAULT_DATA_DIR: &str = "./headcount-data";
 
 /// Where the data of a service are.
 #[derive(Debug, Args)]
-pub struct DataDirArgs {
+pub(crate) struct DataDirArgs {
     /// Directory where the node stores its data.
     #[arg(long, env, value_name = "DIRECTORY", default_value = DEFAULT_DATA_DIR,
           value_parser = values::directory)]
@@ -236,7 +238,7 @@ pub struct DataDirArgs {
 
 /// Settings of a node with a store.
 #[derive(Debug, Args)]
-pub struct StoreArgs {
+pub(crate) struct StoreArgs {
     /// The data directory.
     #[command(flatten)]
     pub dir: DataDirArgs,
@@ -249,7 +251,7 @@ pub struct StoreArgs {
 
 /// How the ids of readings are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum ReadingIds {
+pub(crate) enum ReadingIds {
     /// Store each id as it was posted.
     Text,
     /// Store only a hash; lists of readings show the id as null.
@@ -258,7 +260,7 @@ pub enum ReadingIds {
 
 /// Settings of a node with the public API.
 #[derive(Debug, Args)]
-pub struct ApiArgs {
+pub(crate) struct ApiArgs {
     /// Maximum number of items in a request.
     #[arg(long, env, value_name = "N", default_value = "400000",
           value_parser = whole::<usize>(1..=1_000_000))]
@@ -278,7 +280,7 @@ pub struct ApiArgs {
     #[arg(long, env, value_name = "TIME", default_value = "30s",
           value_parser = time("ms", MS..=HOUR))]
     pub body_timeout_ms: Duration,
-    /// How long a post may wait to become durable before the client gets 503; at most 30s.
+    /// How long a post, or its next part, may wait to be durable before it gets 503; at most 30s.
     #[arg(long, env, value_name = "TIME", default_value = "10s",
           value_parser = time("ms", MS..=CoordinatorOptions::ACCEPT_TIMEOUT_MAX))]
     pub accept_timeout_ms: Duration,
@@ -290,7 +292,7 @@ pub struct ApiArgs {
     #[arg(long, env, value_name = "N", default_value = "16384",
           value_parser = whole::<usize>(1..=1_000_000))]
     pub waiting_posts_max: usize,
-    /// Size at which a batch of posts is full, so that further posts go into the next batch.
+    /// Size at which a batch of posts is full; a larger post of over 1,000 items is cut into parts.
     #[arg(long, env, value_name = "SIZE", default_value = "1MiB",
           value_parser = size("B", 1..=BODY_BYTES_CEILING))]
     pub batch_bytes_max: usize,
@@ -323,8 +325,7 @@ pub struct ApiArgs {
 
 impl CommonArgs {
     /// Limits on connections.
-    #[must_use]
-    pub fn server(&self) -> ServerLimits {
+    pub(crate) fn server(&self) -> ServerLimits {
         ServerLimits {
             connections_max: self.connections_max,
             address_connections_max: self.address_connections_max,
@@ -376,8 +377,7 @@ impl CoordinatorArgs {
     }
 
     /// URLs of the broker's management API; empty if it must not be queried.
-    #[must_use]
-    pub fn management_urls(&self) -> Vec<ManagementUrl> {
+    pub(crate) fn management_urls(&self) -> Vec<ManagementUrl> {
         [
             self.management_url.concat(),
             self.management_url_file.clone(),
@@ -388,8 +388,7 @@ impl CoordinatorArgs {
 
 impl ApiArgs {
     /// Limits on requests.
-    #[must_use]
-    pub fn http(&self) -> HttpLimits {
+    pub(crate) fn http(&self) -> HttpLimits {
         HttpLimits {
             items_max: self.items_max,
             bodies: BodyLimits {
@@ -401,8 +400,7 @@ impl ApiArgs {
     }
 
     /// Allowed origins and host names.
-    #[must_use]
-    pub fn access(&self) -> AccessLimits {
+    pub(crate) fn access(&self) -> AccessLimits {
         AccessLimits {
             cors_origins: self.cors_origins.clone(),
             hosts: self.hosts.clone(),
@@ -410,8 +408,7 @@ impl ApiArgs {
     }
 
     /// Options of the coordinator.
-    #[must_use]
-    pub fn coordinator(&self) -> CoordinatorOptions {
+    pub(crate) fn coordinator(&self) -> CoordinatorOptions {
         CoordinatorOptions {
             batch_bytes_max: self.batch_bytes_max,
             admission: AdmissionLimits {

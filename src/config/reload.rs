@@ -18,7 +18,7 @@ use headcount_log_amqp::AmqpUrl;
 type SetFilter = fn(&str) -> Result<(), String>;
 
 /// Reads the settings of this process again.
-pub struct Reload {
+pub(crate) struct Reload {
     args: Vec<OsString>,
     filter: String,
     set_filter: SetFilter,
@@ -37,8 +37,7 @@ enum Outcome {
 
 impl Reload {
     /// Settings of the command line `args`, of which `filter` and `secret` are in use.
-    #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         args: Vec<OsString>,
         filter: String,
         set_filter: SetFilter,
@@ -56,7 +55,7 @@ impl Reload {
     }
 
     /// Reads the settings again, applies those that have changed, and logs the outcome.
-    pub fn run(&mut self) {
+    pub(crate) fn run(&mut self) {
         let sources = Sources::new(self.args.iter().cloned(), env::vars_os());
         if let Some(fault) = sources.fault() {
             tracing::error!(
@@ -190,28 +189,24 @@ mod tests {
         let secret = ClusterSecret::new("the-first-secret").expect("valid");
         let set = |_: &str| Ok(());
         let mut reload = Reload::new(args, "info".to_owned(), set, Some(secret.clone()));
+        let signs_with =
+            |text: &str| secret.key() == ClusterSecret::new(text).expect("valid").key();
         write("debug", "short");
         reload.run();
-        assert_eq!(
-            (&*reload.filter, &*secret.reveal()),
-            ("debug", "the-first-secret")
-        );
+        assert_eq!(&*reload.filter, "debug");
+        assert!(signs_with("the-first-secret"));
         write("loud", "the-second-secret\nthe-first-secret");
         reload.run();
-        assert_eq!(
-            (&*reload.filter, &*secret.reveal()),
-            ("debug", "the-second-secret")
-        );
-        assert!(secret.is(b"the-first-secret"));
+        assert_eq!(&*reload.filter, "debug");
+        assert!(signs_with("the-second-secret"));
+        assert!(secret.overlaps(&ClusterSecret::new("the-first-secret").expect("valid")));
         // No other node would accept it.
         write("debug", "a-mistyped-secret");
         reload.run();
-        assert_eq!(&*secret.reveal(), "the-second-secret");
+        assert!(signs_with("the-second-secret"));
         fs::write(&config, "no_such_setting = 1").expect("written");
         reload.run();
-        assert_eq!(
-            (&*reload.filter, &*secret.reveal()),
-            ("debug", "the-second-secret")
-        );
+        assert_eq!(&*reload.filter, "debug");
+        assert!(signs_with("the-second-secret"));
     }
 }

@@ -24,7 +24,7 @@ pub(crate) fn has_credentials(text: &str) -> bool {
 
 /// A setting that conflicts with another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct InvalidSetting {
+pub(crate) struct InvalidSetting {
     /// The setting.
     pub key: &'static str,
     /// What is wrong.
@@ -42,7 +42,7 @@ enum SettingSource {
 
 /// The sources of the settings of one process.
 #[derive(Debug)]
-pub struct Sources {
+pub(crate) struct Sources {
     args: Vec<OsString>,
     variables: BTreeMap<String, String>,
     /// The settings file, if there is one.
@@ -55,7 +55,7 @@ impl Sources {
     /// The sources for the command line `args`, which begins with the program, and the environment
     /// `variables`. Reads the settings file that they name, if the command runs a node or
     /// must find a node's API keys.
-    pub fn new(
+    pub(crate) fn new(
         args: impl IntoIterator<Item = OsString>,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Self {
@@ -82,27 +82,23 @@ impl Sources {
     }
 
     /// The command line.
-    #[must_use]
-    pub fn args(&self) -> &[OsString] {
+    pub(crate) fn args(&self) -> &[OsString] {
         &self.args
     }
 
     /// Whether the command runs a node.
-    #[must_use]
-    pub fn runs_node(&self) -> bool {
+    pub(crate) fn runs_node(&self) -> bool {
         let command = self.args.get(1);
         command.is_some_and(|name| super::nodes().iter().any(|node| name == node.get_name()))
     }
 
     /// What is wrong with the settings file.
-    #[must_use]
-    pub fn fault(&self) -> Option<&String> {
+    pub(crate) fn fault(&self) -> Option<&String> {
         self.file.as_ref().err()
     }
 
     /// The text that sets `key`, unless it has its default.
-    #[must_use]
-    pub fn value(&self, key: &str) -> Option<String> {
+    pub(crate) fn value(&self, key: &str) -> Option<String> {
         self.find(key).map(|(_, value)| value)
     }
 
@@ -144,8 +140,7 @@ impl Sources {
 
     /// Gives every setting of `command` and of its subcommands its environment variable and, as its
     /// default, its value in the settings file.
-    #[must_use]
-    pub fn layer(&self, command: Command) -> Command {
+    pub(crate) fn layer(&self, command: Command) -> Command {
         let command = command.mut_args(|arg| self.layer_arg(arg));
         command.mut_subcommands(|command| self.layer(command))
     }
@@ -193,8 +188,7 @@ impl Sources {
     }
 
     /// The error message for an invalid setting.
-    #[must_use]
-    pub fn line(&self, key: &str, fault: &str) -> String {
+    pub(crate) fn line(&self, key: &str, fault: &str) -> String {
         let Some((source, value)) = self.find(key) else {
             return format!("{key} is not set: {fault}");
         };
@@ -210,8 +204,7 @@ impl Sources {
     }
 
     /// The message for a clap error about an option's value; `None` for other errors.
-    #[must_use]
-    pub fn explain(&self, error: &clap::Error) -> Option<String> {
+    pub(crate) fn explain(&self, error: &clap::Error) -> Option<String> {
         let option = error.get(ContextKind::InvalidArg)?.to_string();
         let key = option.strip_prefix("--")?.split([' ', '[']).next()?;
         let fault = match (error.kind(), error.get(ContextKind::ValidValue)) {

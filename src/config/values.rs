@@ -18,8 +18,9 @@ use crate::telemetry::LogFormat;
 use headcount_auth::ClusterSecret;
 use headcount_client::NodeUrl;
 use headcount_log_amqp::QueueType;
-use headcount_model::{BYTE_ORDER_MARK, CounterHistory, CounterName};
+use headcount_model::BYTE_ORDER_MARK;
 use headcount_net::SocketAddress;
+use headcount_replication::{CounterHistory, CounterName};
 
 /// An `Option` parsed from a single, possibly empty value. The alias keeps clap's derive from
 /// treating the field as an optional argument.
@@ -36,7 +37,7 @@ const OTHERS: u32 = 0o007;
 
 /// A file's parsed content, with the path for reloading.
 #[derive(Debug, Clone, Default)]
-pub struct FromFile<T> {
+pub(crate) struct FromFile<T> {
     /// Empty if the setting names no file.
     pub path: String,
     /// The content at startup.

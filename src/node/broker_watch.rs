@@ -5,7 +5,6 @@
 //! time; information that is no longer known is no longer reported.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
@@ -16,7 +15,7 @@ use headcount_log_amqp::AmqpOptions;
 use headcount_log_amqp::management::{
     Look, ManagementClient, ManagementError, ManagementUrl, QueueState, spend_lock_to_watch,
 };
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 
 /// Polling interval.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
@@ -60,7 +59,7 @@ impl BrokerWatch {
     }
 
     /// Polls for as long as the node runs, and reports the results to `coordinator`.
-    pub(super) async fn run(mut self, coordinator: Coordinator) -> Infallible {
+    pub(super) async fn run(mut self, coordinator: Coordinator) -> ! {
         let mut ticks = tokio::time::interval(LOOK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -171,7 +170,11 @@ fn placement(
     let mut lock = lock.and_then(|queue| {
         let state = states.next_back()??;
         let harmful = state.settings_harmful_to_spend_lock();
-        Some(Box::new(place(&queue, vec![queue.clone()], harmful, state)))
+        let both = vec![
+            queue.clone(),
+            headcount_log_amqp::SpendLock::journal_of(&queue),
+        ];
+        Some(Box::new(place(&queue, both, harmful, state)))
     });
     let of_counter = |names: &Vec<String>| {
         let each = names.iter().zip(states.by_ref());

@@ -14,7 +14,7 @@ use crate::config::{BrokerArgs, ClusterArgs};
 use headcount_cluster::Connect;
 use headcount_log_amqp::{AmqpOptions, Announcement, Role};
 use headcount_rpc::Peer;
-use headcount_rpc_client::{Authentication, NodeClient, RemoteCounter};
+use headcount_rpc_client::{NodeClient, RemoteCounter};
 use headcount_runtime::clock::now_ms;
 use headcount_runtime::supervisor::Supervisor;
 
@@ -78,8 +78,8 @@ pub(super) async fn conflict(reports: Vec<oneshot::Receiver<String>>) -> NodeErr
     std::future::pending().await
 }
 
-/// Connects to discovered counters over HTTP, signing requests with the cluster's secret. A counter
-/// whose release predates signing is sent the secret itself, as long as such nodes are allowed.
+/// Connects to discovered counters over HTTP, signing requests with the cluster's secret. A node
+/// with a secret ignores counters without it, whose answers it could not verify.
 pub(super) fn connect(
     cluster: &ClusterArgs,
     supervisor: &Supervisor,
@@ -87,18 +87,13 @@ pub(super) fn connect(
     let secret = cluster.secret.cluster_secret_file.clone();
     let client = NodeClient::new(supervisor, cluster.tls_ca_file.as_deref())?;
     Ok(Arc::new(move |name, node| {
-        let authentication = match secret.clone() {
-            None => Authentication::None,
-            Some(secret) if node.is_signed => Authentication::Signed(secret),
-            Some(secret) if secret.is_open() => Authentication::Shown(secret),
-            Some(_) => return Err("it is not signed".to_owned()),
-        };
-        // Clients that share requests must authenticate alike.
-        let is_shown = matches!(authentication, Authentication::Shown(_));
-        let remote = if node.shares_requests && !is_shown {
-            RemoteCounter::one_of_several(name, &node.url, authentication, &client)
+        if secret.is_some() && !node.is_signed {
+            return Err("it is not signed: give that counter the cluster's secret".to_owned());
+        }
+        let remote = if node.shares_requests {
+            RemoteCounter::one_of_several(name, &node.url, secret.clone(), &client)
         } else {
-            RemoteCounter::new(name, &node.url, authentication, &client)
+            RemoteCounter::new(name, &node.url, secret.clone(), &client)
         };
         let remote = remote.map_err(|error| error.to_string())?;
         Ok(Arc::new(remote) as Arc<dyn Peer>)

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use futures_util::{FutureExt, stream};
 
 use super::broker_watch::BrokerWatch;
@@ -13,17 +14,18 @@ use super::lifecycle::{Lifecycle, end};
 use super::open_start::opened_cluster;
 use super::reload::keys::open_keys;
 use super::reload::scheme_watch::Changes;
-use super::system::{barrier_epochs, new_epoch, new_life};
+use super::system::{barrier_epochs, new_life};
 use super::{Listening, NodeError};
-use crate::config::{AllCoordinatorArgs, CoordinatorArgs, DivisionArgs, Reload};
+use crate::config::{CoordinatorArgs, DivisionArgs, Reload};
 use headcount_cluster::partitions::{ClusterPart, Parts, follow_changes, partitions};
 use headcount_cluster::{Connect, CoordinatorNode, CoordinatorSettings};
 use headcount_coordinator::{Coordinator, PartitionedCoordinator};
+use headcount_data_dir::system::new_epoch;
 use headcount_http::{self as http, App, Backups};
 use headcount_keys::{KeyFile, Keys};
 use headcount_log_amqp::{AmqpOptions, Announcement, Role};
-use headcount_model::Epoch;
-use headcount_rpc_client::SpendClient;
+use headcount_replication::Epoch;
+use headcount_rpc_client::{ErasureClient, SpendClient};
 use headcount_runtime::supervisor::{Supervisor, Task};
 
 const KEYS_NEED_A_SECRET: &str = "it needs cluster-secret-file: without it, everybody who reaches \
@@ -33,22 +35,11 @@ const KEYS_NEED_A_SECRET: &str = "it needs cluster-secret-file: without it, ever
 ///
 /// # Errors
 /// The coordinator can't start, or stopped because of a failure.
-pub async fn coordinator(
+pub(crate) async fn coordinator(
     config: CoordinatorArgs,
     reload: Reload,
     listening: impl FnOnce(Listening),
 ) -> Result<(), NodeError> {
-    let settings = AllCoordinatorArgs::around(config).map_err(super::without_defaults)?;
-    coordinator_with(settings, reload, listening).await
-}
-
-/// Like [`coordinator()`], which leaves the further settings at their defaults.
-pub(crate) async fn coordinator_with(
-    settings: AllCoordinatorArgs,
-    reload: Reload,
-    listening: impl FnOnce(Listening),
-) -> Result<(), NodeError> {
-    let AllCoordinatorArgs { exported: config } = settings;
     let Lifecycle {
         supervisor,
         metrics,
@@ -86,7 +77,7 @@ pub(crate) async fn coordinator_with(
             reason = coordinator.fatal() => reason.into(),
             met = conflict(conflicts) => met,
             refusal = opened_cluster(&keys, &coordinator) => refusal,
-            never = coordinator.keep_completing_erasures() => match never {},
+            never = coordinator.keep_completing_deletions() => match never {},
             never = follow_changes(&nodes, &parts, changes, &amqp) => match never {},
         }
     };
@@ -98,6 +89,7 @@ pub(crate) async fn coordinator_with(
     let (failure, ()) = tokio::join!(server.run(routes, failed, || coordinator.close()), handover);
     // Request bodies in flight have been received.
     coordinator.close();
+    join_all(nodes.iter().map(CoordinatorNode::finish)).await;
     let ended = end(&supervisor, failure);
     drop(nodes);
     ended
@@ -114,6 +106,7 @@ fn app(
 ) -> Result<App, NodeError> {
     let (secret, health) = (amqp.secret.clone(), amqp.health.clone());
     let forwarder = SpendClient::new(secret.clone(), config.cluster.tls_ca_file.as_deref())?;
+    let notifier = ErasureClient::new(secret.clone(), config.cluster.tls_ca_file.as_deref())?;
     let backups = Backups::of_cluster(coordinator.clone(), secret.clone());
     let watched = keys.clone();
     Ok(App::new(coordinator.clone(), config.api.http(), metrics)
@@ -124,6 +117,7 @@ fn app(
         .with_spend_lock(first.spend_lock(), Arc::new(forwarder), secret.clone())
         .with_backups(backups.with_needs_keys(move || watched.are_needed()))
         .with_keys(keys.clone())
+        .with_erasure_notices(Arc::new(notifier), secret.clone())
         .with_loss_acceptance(secret))
 }
 

@@ -15,9 +15,9 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::NodeError;
-use super::data_dir::partition_dirs::part_dirs;
 use super::system::{Endpoints, open_endpoints, start_metrics, stop_signal};
 use crate::config::{CommonArgs, Reload};
+use headcount_data_dir::partition_dirs::part_dirs;
 use headcount_http::{self as http, AccessLimits, Certificate, Routes};
 use headcount_net::SocketAddress;
 use headcount_runtime::supervisor::Supervisor;

@@ -6,27 +6,27 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::data_dir::consistency::check_dir;
-use super::data_dir::origins::{is_unclaimed, settle_local};
-use super::data_dir::partition_dirs::{
-    local_dirs, partitioning_for, partitioning_of, refuse_missing, refuse_unfinished,
-};
-use super::data_dir::replica_dirs::check_items;
-use super::data_dir::stores::{
-    Opened, RunningCounter, copy_files, is_data_dir, open_store, run_counter,
-};
-use super::system::{barrier_epochs, new_epoch, new_life};
-use super::{LOCAL_COUNTER, NodeError};
-use crate::config::{DataDirArgs, ServeArgs, StoreArgs};
+use super::NodeError;
+use super::running_counter::{RunningCounter, copy_files, run_counter};
+use super::system::{barrier_epochs, new_life};
+use crate::config::ServeArgs;
 use headcount_cluster::partitions::options_of_each;
 use headcount_coordinator::Coordinator;
 use headcount_counter::{Backups, CounterTask};
+use headcount_data_dir::consistency::check_dir;
+use headcount_data_dir::origins::{is_unclaimed, settle_local};
+use headcount_data_dir::partition_dirs::{
+    is_data_dir, local_dirs, partitioning_for, partitioning_of, refuse_missing, refuse_unfinished,
+};
+use headcount_data_dir::replica_dirs::check_items;
+use headcount_data_dir::stores::{Opened, open_local};
+use headcount_data_dir::system::new_epoch;
 use headcount_http::BackupStore;
-use headcount_model::{Epoch, Origin, Partition, Partitioning};
-use headcount_runtime::clock::now_ms;
+use headcount_model::{Partition, Partitioning};
+use headcount_replication::{Epoch, Origin};
 use headcount_runtime::supervisor::Supervisor;
 use headcount_store::Store;
-use headcount_store::data_dir::ExpectedOwner;
+use headcount_store::data_dir::LOCAL_COUNTER;
 use headcount_store::disk::{DiskReader, DiskStore};
 
 /// A partition that runs.
@@ -117,7 +117,6 @@ impl LocalPartition {
         let coordinator = Coordinator::new(
             epoch.in_partition(partition),
             barrier_epochs()?,
-            Partitioning::SINGLE,
             &log,
             vec![name.clone()],
             options_of_each(config.api.coordinator(), partitioning),
@@ -135,27 +134,6 @@ impl LocalPartition {
             },
         })
     }
-}
-
-/// Opens the store of a service that runs alone; creates it if it is missing.
-pub(super) fn open_local(
-    dir: &Path,
-    memory_bytes: usize,
-) -> Result<(DiskStore, Opened), NodeError> {
-    let owner = ExpectedOwner {
-        cluster: None,
-        counter: LOCAL_COUNTER.into(),
-        adopt: false,
-        partitioning: Partitioning::SINGLE,
-        now_ms: now_ms(),
-    };
-    let store = StoreArgs {
-        dir: DataDirArgs {
-            data_dir: dir.to_owned(),
-        },
-        memory_mb: memory_bytes,
-    };
-    open_store(&store, &owner)
 }
 
 /// Opens a store. A new one is complete.

@@ -1,50 +1,36 @@
 //! The composition root: assembles the parts of a node, runs them, and shuts them down in order.
 //!
-//! Invariant: only this module names concrete stores. Only this module and the crate `cluster`
-//! name concrete logs.
+//! Invariant: only this module and the crates `data-dir` and `backup` name concrete stores. Only
+//! this module and the crate `cluster` name concrete logs.
 
 mod backup;
 mod broker_watch;
 mod cluster;
 mod coordinator;
 mod counter;
-mod data_dir;
+mod keys_place;
 mod lifecycle;
 mod local_partition;
 mod open_start;
 mod operator;
 mod reload;
-mod repartition;
+mod running_counter;
 mod serve;
 pub(crate) mod signals;
 mod system;
 
-pub(crate) use backup::client::{Cause, attempt_backup};
-pub use backup::client::{back_up, back_up_all, back_up_to};
-pub(crate) use backup::repair::FoundBackup;
-pub use backup::restore::{TornBackup, restore_for};
-pub use backup::{Copied, CopyError};
-pub use coordinator::coordinator;
-pub(crate) use coordinator::coordinator_with;
-pub use counter::counter;
-pub(crate) use counter::counter_with;
-pub use counter::retirement::remove_gone;
-pub use data_dir::consistency::{check_dir, date};
-pub use data_dir::keys_place::{KeysPlaceError, keys_file};
-pub use data_dir::partition_dirs::{is_used, stores_in, whole_of};
-pub(crate) use data_dir::stores::lost_readings;
-pub use data_dir::stores::{salvage, verify};
-pub use headcount_cluster::partitions::replica_names;
-pub use headcount_log_amqp::SealOptions;
+pub(crate) use coordinator::coordinator;
+pub(crate) use counter::counter;
+pub(crate) use counter::retirement::remove_gone;
+pub(crate) use headcount_cluster::partitions::replica_names;
+pub(crate) use headcount_log_amqp::SealOptions;
 pub(crate) use headcount_runtime::writeback::SyncingWriter;
-pub use headcount_store::disk::BackupSummary;
-pub(crate) use headcount_store::disk::Salvaged;
-pub use headcount_store::verify::Recount;
-pub use operator::{remake_queue, remove_counter, seal_cluster, skip_poison};
+pub(crate) use headcount_store::disk::{BackupSummary, Salvaged};
+pub(crate) use headcount_store::verify::Recount;
+pub(crate) use keys_place::{KeysPlaceError, keys_file};
+pub(crate) use operator::{remake_queue, remove_counter, seal_cluster, skip_poison};
 pub(crate) use reload::expiry::Expiry;
-pub use repartition::{RepartitionError, repartition};
-pub use serve::serve;
-pub(crate) use serve::serve_with;
+pub(crate) use serve::serve;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -55,21 +41,24 @@ use thiserror::Error;
 use headcount_client::ClientError;
 use headcount_coordinator::{Fatal, ReadError};
 use headcount_counter::CounterError;
+use headcount_data_dir::DirError;
 use headcount_log_amqp::OperatorError;
 use headcount_net::SocketAddress;
 use headcount_runtime::supervisor::UnaskedEnd;
 use headcount_store::StoreError;
-pub use headcount_store::data_dir::LOCAL_COUNTER;
 
 /// Timeout for the last batches and the store's last flush after all requests are answered.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The reason why a node stopped or did not start.
 #[derive(Debug, Error)]
-pub enum NodeError {
+pub(crate) enum NodeError {
     /// The store could not be opened, or failed.
     #[error("{0}{remedy}", remedy = .0.remedy())]
     Store(#[from] StoreError),
+    /// The data directory can't be used.
+    #[error(transparent)]
+    Dir(#[from] DirError),
     /// The counter failed. It has acknowledged nothing since; a restart recovers.
     #[error("the counter failed: {0}")]
     Counter(#[from] CounterError),
@@ -124,15 +113,9 @@ pub enum NodeError {
     CloseTimedOut,
 }
 
-/// The error for a further setting whose default is missing or invalid.
-fn without_defaults(error: impl ToString) -> NodeError {
-    let (key, detail) = ("a default", error.to_string());
-    NodeError::Setting { key, detail }
-}
-
 /// What a node reports once it listens.
 #[derive(Debug)]
-pub enum Listening {
+pub(crate) enum Listening {
     /// The whole service.
     Serve {
         /// Its listen address.

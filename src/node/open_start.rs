@@ -7,8 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::NodeError;
-use super::data_dir::key_markers::markers_in;
 use headcount_coordinator::{CounterInfo, PartitionedCoordinator};
+use headcount_data_dir::key_markers::markers_in;
 use headcount_keys::Keys;
 use headcount_model::KEYS_FILE;
 

@@ -4,13 +4,13 @@
 
 use super::NodeError;
 use super::cluster::options_of;
-use super::data_dir::stores::open_existing;
 use super::system::new_life;
 use crate::config::{BrokerArgs, StoreArgs};
 use headcount_auth::ClusterSecret;
+use headcount_data_dir::stores::open_existing;
 use headcount_log_amqp::{self as amqp, AmqpOptions, Poison, QueueFault, SealOptions, SkipOutcome};
-use headcount_model::CounterName;
 use headcount_model::plural::agree;
+use headcount_replication::CounterName;
 use headcount_store::Store;
 
 /// Deletes the queues of a counter that will not come back. Returns the number of queued batches;
@@ -18,7 +18,7 @@ use headcount_store::Store;
 ///
 /// # Errors
 /// The counter runs, a running node names it, or the broker refuses.
-pub async fn remove_counter(
+pub(crate) async fn remove_counter(
     broker: &BrokerArgs,
     secret: Option<ClusterSecret>,
     name: &CounterName,
@@ -27,7 +27,7 @@ pub async fn remove_counter(
         secret,
         ..options_of(broker)
     };
-    Ok(amqp::remove_counter(options, name).await?)
+    Ok(amqp::remove_counter(options, name, &|_| None).await?)
 }
 
 /// Seals a cluster whose nodes all sign with `secret`. Returns the names of all nodes, and of the
@@ -35,7 +35,7 @@ pub async fn remove_counter(
 ///
 /// # Errors
 /// A node does not sign, or the broker refuses.
-pub async fn seal_cluster(
+pub(crate) async fn seal_cluster(
     broker: &BrokerArgs,
     secret: ClusterSecret,
     by: &SealOptions,
@@ -52,14 +52,14 @@ pub async fn seal_cluster(
 ///
 /// # Errors
 /// The counter runs, its data directory belongs to another counter, or the broker refuses.
-pub async fn skip_poison(
+pub(crate) async fn skip_poison(
     broker: &BrokerArgs,
     name: &CounterName,
     store: &StoreArgs,
     confirm: impl FnOnce(&str) -> bool + Send + 'static,
 ) -> Result<Option<String>, NodeError> {
     // Opened first: it fails if the counter runs, because that counter locks its directory.
-    let mut store = open_existing(store, name.as_str())?;
+    let mut store = open_existing(&store.dir.data_dir, store.memory_mb, name.as_str())?;
     let told = |poison: &Poison| {
         format!(
             "a message of {} {} at the head of {}: {}",
@@ -98,7 +98,7 @@ pub async fn skip_poison(
 ///
 /// # Errors
 /// Nothing is wrong with the queues and `force` is not set, or the broker refuses.
-pub async fn remake_queue(
+pub(crate) async fn remake_queue(
     broker: &BrokerArgs,
     name: &CounterName,
     force: bool,

@@ -6,26 +6,27 @@
 use std::path::Path;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::Instant;
 
 use super::backup::{plan_of, serve_backups};
 use super::coordinator::partitioned;
-use super::data_dir::consistency::as_setting;
-use super::data_dir::key_markers::note_start;
-use super::data_dir::stores::{RunningCounter, refuse_file};
 use super::lifecycle::{Lifecycle, end};
 use super::local_partition::{LocalPartition, partitioning, start_all};
 use super::open_start::refuse_open;
 use super::reload::keys::open_keys;
+use super::running_counter::RunningCounter;
 use super::{CLOSE_TIMEOUT, Listening, NodeError};
-use crate::config::{AllServeArgs, Reload, ServeArgs};
-use headcount_coordinator::Coordinator;
+use crate::config::{Reload, ServeArgs};
+use headcount_coordinator::{Coordinator, PartitionedCoordinator};
+use headcount_data_dir::consistency::as_setting;
+use headcount_data_dir::key_markers::note_start;
+use headcount_data_dir::partition_dirs::refuse_file;
 use headcount_http::{self as http, App, BackupStores};
 use headcount_keys::Keys;
-use headcount_model::{KEYS_FILE, Origin};
+use headcount_model::KEYS_FILE;
 use headcount_net::SocketAddress;
+use headcount_replication::Origin;
 use headcount_rpc::messages::BackupPlan;
 use headcount_runtime::supervisor::{Supervisor, Task};
 
@@ -36,22 +37,11 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// # Errors
 /// The service can't start, or stopped because of a failure.
-pub async fn serve(
+pub(crate) async fn serve(
     config: ServeArgs,
     reload: Reload,
     listening: impl FnOnce(Listening),
 ) -> Result<(), NodeError> {
-    let settings = AllServeArgs::around(config).map_err(super::without_defaults)?;
-    serve_with(settings, reload, listening).await
-}
-
-/// Like [`serve()`], which leaves the further settings at their defaults.
-pub(crate) async fn serve_with(
-    settings: AllServeArgs,
-    reload: Reload,
-    listening: impl FnOnce(Listening),
-) -> Result<(), NodeError> {
-    let AllServeArgs { exported: config } = settings;
     check_data_dir(&config)?;
     let partitioning = partitioning(&config);
     let stores = usize::from(partitioning.count());
@@ -78,9 +68,7 @@ pub(crate) async fn serve_with(
         started = try_join_all(starts) => drop(started?),
     }
     let coordinator = partitioned(coordinators)?;
-    if let Err(error) = coordinator.complete_erasures().await {
-        tracing::warn!(%error, "an interrupted erasure holds in some partitions only; repeat it");
-    }
+    coordinator.complete_deletions().await;
     let took_ms = started.elapsed().as_millis() as u64;
     tracing::info!(took_ms, "coordinator started");
 
@@ -101,7 +89,7 @@ pub(crate) async fn serve_with(
         address,
         data_dir: config.store.dir.data_dir,
     });
-    let fatal = coordinator.fatal().map(NodeError::from);
+    let fatal = run_until_fatal(&coordinator);
     let routes = http::routes(app);
     supervisor.spawn(Task::Dashboard, routes.record());
     let failure = server.run(routes, fatal, || coordinator.close()).await;
@@ -114,6 +102,14 @@ pub(crate) async fn serve_with(
     let ended = ended.map_err(|_| NodeError::CloseTimedOut)?;
     ended.into_iter().collect::<Result<(), _>>()?;
     end(&supervisor, failure)
+}
+
+/// Completes partial erasures and expiries until the coordinator must stop.
+async fn run_until_fatal(coordinator: &PartitionedCoordinator) -> NodeError {
+    tokio::select! {
+        reason = coordinator.fatal() => reason.into(),
+        never = coordinator.keep_completing_deletions() => match never {},
+    }
 }
 
 /// Reads the API keys, and refuses to start without any if the service had some.
@@ -152,7 +148,7 @@ fn note_keys(config: &ServeArgs, keys: &Keys) {
 fn check_data_dir(config: &ServeArgs) -> Result<(), NodeError> {
     let checked = refuse_file(&config.store.dir.data_dir, "--data-dir");
     match config.api.keys.keys_file {
-        None => checked.map_err(as_setting),
+        None => Ok(checked.map_err(as_setting)?),
         Some(_) => Ok(checked?),
     }
 }

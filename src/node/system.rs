@@ -3,12 +3,10 @@
 //!
 //! Invariant: a node that lacks a resource fails before it touches any data.
 
-use std::convert::Infallible;
 use std::io::IsTerminal;
 use std::time::Duration;
 
 use metrics_exporter_prometheus::PrometheusHandle;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -17,9 +15,10 @@ use super::reload::certificate::open_certificate;
 use super::signals::StopSignals;
 use crate::config::{CommonArgs, Reload};
 use crate::telemetry;
+use headcount_data_dir::system::{new_epoch, raise_files_limit, random};
 use headcount_http::{AccessLimits, AuditLog, Endpoint, PROBE_CONNECTIONS, ServerLimits};
-use headcount_model::{BarrierEpochs, Entropy, Epoch};
 use headcount_net::{Listener, SocketAddress};
+use headcount_replication::{BarrierEpochs, Entropy};
 use headcount_runtime::clock::now_ns;
 use headcount_runtime::supervisor::{Supervisor, Task};
 use headcount_store::disk::FILES_MAX;
@@ -40,29 +39,16 @@ pub(super) fn start_metrics(
     supervisor.spawn(Task::MetricsUpkeep, keep_up(upkeep));
     Ok(Box::new(move || {
         telemetry::report_process();
-        telemetry::with_former_names(metrics.render())
+        metrics.render()
     }))
 }
 
-async fn keep_up(metrics: PrometheusHandle) -> Infallible {
+async fn keep_up(metrics: PrometheusHandle) -> ! {
     let mut ticks = tokio::time::interval(METRICS_UPKEEP);
     loop {
         ticks.tick().await;
         metrics.run_upkeep();
     }
-}
-
-/// Raises the limit on open files as far as the system allows, and returns it.
-pub(super) fn raise_files_limit() -> usize {
-    let mut files = getrlimit(Resource::Nofile);
-    if files.current != files.maximum {
-        // macOS reports no maximum, and refuses more than OPEN_MAX (setrlimit(2)).
-        files.current = files.maximum.or(files.current.max(Some(10_240)));
-        // If this fails, the old limit stays and is read below.
-        let _ = setrlimit(Resource::Nofile, files);
-    }
-    let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    usize::try_from(files_max).unwrap_or(usize::MAX)
 }
 
 /// Raises the limit on open files to the maximum that the system allows, and limits connections so
@@ -162,10 +148,6 @@ async fn listen(address: &SocketAddress) -> Result<(Listener, SocketAddress), No
     Ok((listener, address))
 }
 
-pub(super) fn new_epoch() -> Result<Epoch, NodeError> {
-    Ok(Epoch(u128::from_le_bytes(random()?)))
-}
-
 /// The epochs of a new incarnation's barriers.
 pub(super) fn barrier_epochs() -> Result<BarrierEpochs, NodeError> {
     let entropy = || Entropy {
@@ -179,15 +161,6 @@ pub(super) fn barrier_epochs() -> Result<BarrierEpochs, NodeError> {
 /// A random number for a node's new incarnation.
 pub(super) fn new_life() -> Result<u64, NodeError> {
     Ok(u64::from_le_bytes(random()?))
-}
-
-fn random<const N: usize>() -> Result<[u8; N], NodeError> {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map_err(|error| NodeError::System {
-        what: "random bytes",
-        detail: error.to_string(),
-    })?;
-    Ok(bytes)
 }
 
 /// Resolves with the signal's name when the process receives a signal to stop. A second signal ends
@@ -225,7 +198,7 @@ async fn hear_signals(
     mut signals: Signals,
     mut reload: Reload,
     told: oneshot::Sender<&'static str>,
-) -> Infallible {
+) -> ! {
     let mut told = Some(told);
     loop {
         let name = tokio::select! {

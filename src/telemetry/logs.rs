@@ -25,7 +25,7 @@ static REPLACE_FILTER: OnceLock<ReplaceFilter> = OnceLock::new();
 
 /// Format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LogFormat {
+pub(crate) enum LogFormat {
     /// Text on a terminal, JSON elsewhere.
     Auto,
     /// Text.
@@ -36,8 +36,7 @@ pub enum LogFormat {
 
 impl LogFormat {
     /// Whether lines are JSON on an output that is or is not a terminal.
-    #[must_use]
-    pub fn is_json(self, terminal: bool) -> bool {
+    pub(crate) fn is_json(self, terminal: bool) -> bool {
         match self {
             Self::Auto => !terminal,
             Self::Text => false,
@@ -49,7 +48,7 @@ impl LogFormat {
 /// A JSON line in the format of the log, written without the log: before logging starts, or
 /// regardless of the log filter.
 #[derive(Serialize)]
-pub struct LogLine<'a> {
+pub(crate) struct LogLine<'a> {
     timestamp: String,
     level: &'static str,
     message: &'a str,
@@ -59,14 +58,12 @@ pub struct LogLine<'a> {
 
 impl<'a> LogLine<'a> {
     /// Creates a line of level INFO.
-    #[must_use]
-    pub fn info(message: &'a str) -> Self {
+    pub(crate) fn info(message: &'a str) -> Self {
         Self::new("INFO", message)
     }
 
     /// Creates a line of level ERROR.
-    #[must_use]
-    pub fn error(message: &'a str) -> Self {
+    pub(crate) fn error(message: &'a str) -> Self {
         Self::new("ERROR", message)
     }
 
@@ -83,8 +80,7 @@ impl<'a> LogLine<'a> {
     }
 
     /// Adds a field.
-    #[must_use]
-    pub fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
+    pub(crate) fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.fields.insert(name, value.into());
         self
     }
@@ -131,7 +127,7 @@ fn without_client_noise(filter: EnvFilter) -> EnvFilter {
 
 /// Starts logging to standard error. The settings have already validated `filter`, which uses the
 /// syntax of `tracing_subscriber::EnvFilter`.
-pub fn start_logs(filter: EnvFilter, format: LogFormat) {
+pub(crate) fn start_logs(filter: EnvFilter, format: LogFormat) {
     let terminal = io::stderr().is_terminal();
     let filter = without_client_noise(filter);
     let builder = tracing_subscriber::fmt()
@@ -163,7 +159,7 @@ fn replacing<S: 'static>(handle: Handle<EnvFilter, S>) -> ReplaceFilter {
 ///
 /// # Errors
 /// Logging has not started.
-pub fn set_log_filter(filter: &str) -> Result<(), String> {
+pub(crate) fn set_log_filter(filter: &str) -> Result<(), String> {
     let replace = REPLACE_FILTER.get().ok_or("logging has not started")?;
     replace(without_client_noise(EnvFilter::new(filter)))
 }

@@ -6,12 +6,16 @@ browser.py download URL FILE            a service with more than 10,000 tenants 
 browser.py cluster URL NAME             waits for a line before the counter NAME must be dead
 browser.py pictures URL DIR             headcount demo; writes the pictures of the docs
 browser.py all-usage URL                an empty service without keys
+browser.py cluster-usage URL            an empty cluster without keys; asks for a stop and a start
+browser.py hands URL                    an empty service without keys
 browser.py home URL ADMIN ONE TWO       an empty service; ONE is for the tenant a/b?c#d%, TWO also for other
 browser.py measures URL                 an empty service without keys
 browser.py meters URL                   an empty service without keys
+browser.py outage URL WRITE READ        an empty service; asks for a stop and a start
 browser.py rankings URL                 an empty service without keys
 browser.py readings URL                 an empty service without keys
 browser.py retention URL ADMIN READ     an empty service; the key READ is only for the tenant acme
+browser.py selection URL                an empty service without keys
 browser.py sub-paths URL OTHER A B      nginx as in tests/it/dashboard/sub_paths.conf, and two keys
 browser.py sub-path-docs URL            the same nginx
 browser.py taking-back URL              an empty service without keys
@@ -30,18 +34,19 @@ from browser_flagged import run_flagged
 from browser_home import run_home
 from browser_measures import run_measures
 from browser_meters import run_meters
+from browser_outages import run_cluster_usage, run_outage
 from browser_rankings import run_rankings
 from browser_readings import run_readings
 from browser_retention import run_retention
+from browser_selection import run_hands, run_selection
 from browser_sub_paths import run_sub_path_docs, run_sub_paths
 from browser_taking_back import UNFOLD, run_proxied, run_taking_back
 from browser_usage import run_usage, run_usage_keys
-from pages import check_accessible, new_page, sign_in
+from pages import TIMEOUT_MS, check_accessible, new_page, sign_in
 from playwright.sync_api import expect, sync_playwright
 
 CHROMIUM = "/usr/bin/chromium"
-# As long as every other wait of the tests: a debug build on two busy processors.
-expect.set_options(timeout=120_000)
+expect.set_options(timeout=TIMEOUT_MS)
 ODD = ["<script>document.title='run'</script>", "a/b?c#d%", "مرحبا", "🦀", "x" * 256, "  two  spaces"]
 VIEWS = ["#/", "#/counters", "#/tenants", "#/tenants/asd"]
 PICTURES = [
@@ -260,10 +265,10 @@ def run_download(browser, url, exported):
     with open(exported, "rb") as file:
         head, *rows = file.readlines()
 
-    def saves(rows):
+    def saves(name, rows):
         with page.expect_download() as started:
             button.click()
-        assert started.value.suggested_filename == "tenants.csv"
+        assert started.value.suggested_filename == name
         assert started.value.path().read_bytes() == b"".join(["\ufeff".encode(), head, *rows])
         expect(page.get_by_text(f"Downloaded {len(rows):,} tenants.")).to_be_visible()
 
@@ -271,7 +276,7 @@ def run_download(browser, url, exported):
         page.route(lambda address: "cursor=" in address, handler, times=1)
 
     page.goto(f"{url}/#/tenants?prefix=t-&cursor=t-00100")
-    saves([row for row in rows if row.startswith(b"t-")])
+    saves("tenants-prefix-t-.csv", [row for row in rows if row.startswith(b"t-")])
     assert messages == [], messages
     page.goto(f"{url}/#/tenants")
     expect(page.get_by_label("Begins with")).to_have_value("")
@@ -290,7 +295,7 @@ def run_download(browser, url, exported):
     expect(page.get_by_text("The download is cancelled.")).to_be_visible()
     held[0].continue_()
     second_page(lambda route: route.fulfill(status=503))
-    saves(rows)
+    saves("tenants.csv", rows)
     assert len(files) == 2, files
 
 
@@ -342,7 +347,9 @@ with sync_playwright() as playwright:
                  "usage-keys": run_usage_keys, "all-usage": run_all_usage, "taking-back": run_taking_back,
                  "proxied": run_proxied, "flagged": run_flagged, "meters": run_meters, "rankings": run_rankings,
                  "readings": run_readings, "retention": run_retention, "sub-paths": run_sub_paths,
-                 "sub-path-docs": run_sub_path_docs, "home": run_home, "measures": run_measures}
+                 "sub-path-docs": run_sub_path_docs, "home": run_home, "measures": run_measures,
+                 "selection": run_selection, "hands": run_hands, "outage": run_outage,
+                 "cluster-usage": run_cluster_usage}
     scenarios[what](browser, *arguments)
     browser.close()
 print("ok")

@@ -117,6 +117,8 @@ def leads_to_the_counted_users(page: Page, url: str) -> None:
     assert [row[-3:] for row in saved(page)[:2]] == [["value", "exact", "of"], ["2", "true", "user"]]
     page.get_by_role("button", name="a 2").click()
     expect(users).to_have_text(["ann", "cy"])
+    expect(total(page)).to_contain_text("2 distinct values of user in cost · 1 May – 2 May 2025 · UTC · model: a")
+    page.get_by_role("button", name="Remove the filter model: a").click()
     page.get_by_title("List the counted values").click()
     expect(users).to_have_text([ODD, "ann", "cy"])
     expect(page.get_by_role("heading", name="Counted values of user")).to_be_focused()

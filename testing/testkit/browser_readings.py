@@ -3,12 +3,14 @@
 import csv
 import io
 import json
+from datetime import datetime, timedelta, timezone
+from itertools import count
 from typing import Any
 
 from browser_meters import post
 from browser_taking_back import submit
 from browser_usage import visit
-from pages import check_accessible, new_page
+from pages import check_accessible, holding, new_page
 from playwright.sync_api import Browser, Locator, Page, expect
 
 DAYS = "from=2025-05-01&to=2025-05-03&step=day&tz=Europe/Berlin&meter=tokens&by=model"
@@ -133,6 +135,39 @@ def goes_on_after_empty_pages_and_failures(page: Page, url: str) -> None:
     expect(page.locator("canvas")).to_be_visible()
 
 
+def is_live_only_with_fresh_rows(browser: Browser, url: str) -> None:
+    """The page's timers stand still, so it reads only because its clock has jumped."""
+    messages: list[str] = []
+    page = new_page(browser, messages)
+    connection, last = page.locator("#connection"), page.locator(".readings td.value").last
+    days = (datetime(2025, 6, 1, tzinfo=timezone.utc) + timedelta(days=day) for day in count())
+
+    def wake() -> None:
+        page.clock.set_system_time(next(days))
+        page.clock.run_for(1000)
+
+    page.clock.install(time=next(days))
+    page.clock.pause_at(next(days))
+    visit(page, url, DAYS)
+    button(page, "Older").click()
+    expect_ids(page, numbered(3, 0))
+    expect(connection).to_have_text("Live")
+    post(page, url, [{**reading("r0", "2025-05-01T12:00:00Z", "8", "m0"), "revision": 1}])
+    with holding(page, "/tenant/readings?") as wait_for_list:
+        wake()
+        wait_for_list()
+        assert connection.inner_text() == "Updating…"
+    expect(connection).to_have_text("Live")
+    assert last.inner_text() == "8"
+    # An answer without buckets makes the page's code throw.
+    page.route("**/tenant/meter?*", lambda route: route.fulfill(json={"exact": True}), times=1)
+    wake()
+    expect(connection).to_have_text("Some values are old.")
+    wake()
+    expect(connection).to_have_text("Live")
+    assert len(messages) == 1, messages
+
+
 def run_readings(browser: Browser, url: str) -> None:
     messages: list[str] = []
     page = new_page(browser, messages, timezone_id="America/Los_Angeles")
@@ -146,3 +181,4 @@ def run_readings(browser: Browser, url: str) -> None:
     fits_a_phone(page)
     goes_on_after_empty_pages_and_failures(page, url)
     assert all("status of 503" in it for it in messages), messages
+    is_live_only_with_fresh_rows(browser, url)

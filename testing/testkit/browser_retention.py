@@ -99,6 +99,13 @@ def explains_a_tenant_without_meters(page: Page, url: str) -> None:
         expect(page.get_by_text("Any readings before 31 May 2025, 22:00 (UTC) have expired.")).to_be_visible()
 
 
+def offers_a_page_with_a_tenant_without_meters(page: Page, url: str) -> None:
+    """The tenant without meters is read first, and acme's sums then bring the horizon into the heading."""
+    page.goto(f"{url}/#/tenants?prefix=a")
+    expect(page.locator("td.sums")).to_have_text(["", "7 sum of cost 7 sum of tokens"])
+    assert button(page, "Download this page").is_enabled()
+
+
 def run_retention(browser: Browser, url: str, admin: str, customer: str) -> None:
     """The customer's key reads only the tenant acme."""
     messages: list[str] = []
@@ -122,4 +129,6 @@ def run_retention(browser: Browser, url: str, admin: str, customer: str) -> None
     sign_in(page, admin)
     expect(button(page, "Sign out")).to_be_visible()
     explains_a_tenant_without_meters(page, url)
+    post("items", [{"tenant": "abc", "id": "1"}])
+    offers_a_page_with_a_tenant_without_meters(page, url)
     assert all("Failed to load resource" in message for message in messages), messages

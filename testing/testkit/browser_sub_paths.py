@@ -94,3 +94,7 @@ def run_sub_path_docs(browser: Browser, url: str) -> None:
     with page.expect_response(lambda response: response.url.endswith("/healthz")) as answered:
         page.get_by_role("button", name="Execute").click()
     assert (answered.value.url, answered.value.status) == (f"{url}/headcount/healthz", 200)
+    expect(page).to_have_title("API reference · Headcount")
+    page.get_by_role("link", name="Back to the dashboard").click()
+    expect(page.get_by_label("API key")).to_be_visible()
+    assert page.url == f"{url}/headcount/", page.url

@@ -49,7 +49,7 @@ def total(page: Page) -> Locator:
 def expect_counts(page: Page, counts: list[int]) -> None:
     if page.locator("details[open]").count() == 0:
         page.get_by_text("Table", exact=True).click()
-    expect(page.locator("tbody .number")).to_have_text([str(count) for count in counts])
+    expect(page.locator(".bars tbody .number")).to_have_text([str(count) for count in counts])
 
 
 def saved(page: Page) -> list[list[str]]:
@@ -151,6 +151,8 @@ def reads_again_once_a_minute(page: Page, url: str) -> None:
     visit(page, url, BERLIN)
     expect_counts(page, [0, 1, 3, 1])
     page.get_by_label("Time zone").fill("half of a")
+    # A jump of the clock looks like a lost connection, and a new connection would read at once.
+    page.route("**/dashboard/session", lambda route: route.fulfill(status=503))
     page.clock.fast_forward(20_000)
     page.route(is_usage, lambda route: route.fulfill(status=503, json={"title": "Busy"}), times=1)
     assert len(list(filter(is_usage, asked))) == 1, asked

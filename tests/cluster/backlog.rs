@@ -6,7 +6,8 @@ use crate::broker::{PASSWORD, USER};
 use crate::cluster::{Cluster, Setup};
 use crate::{amqp, wait};
 use headcount_log::wire::encode;
-use headcount_model::{Batch, BatchId, Epoch, ItemHash, Partition, TenantItems, TenantName};
+use headcount_model::{ItemHash, TenantItems, TenantName};
+use headcount_replication::{Batch, BatchId, Epoch};
 use headcount_runtime::clock::now_ms;
 
 const MIB: u64 = 1 << 20;
@@ -24,7 +25,6 @@ fn batch(sequence: u64) -> Vec<u8> {
     };
     let same = (0..TENANTS).map(|number| items(&format!("{number:0250}"), 0));
     let id = BatchId {
-        partition: Partition(0),
         epoch: Epoch(7),
         sequence,
     };
@@ -56,7 +56,7 @@ async fn a_backlog_is_bounded_in_bytes_over_lost_connections() {
         wait::until("progress", async || {
             let held = cluster.counters(0).await?["c1"]["items"].as_u64();
             let is_enough = held.is_some_and(|held| held >= TENANTS + applied);
-            is_enough.then_some(()).ok_or(format!("{held:?}"))
+            is_enough.ok_or(format!("{held:?}"))
         })
         .await;
         cluster.counter("c1").links.cut();

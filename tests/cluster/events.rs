@@ -122,13 +122,9 @@ async fn an_upgraded_cluster_takes_events_once_every_counter_was_heard() {
     cluster.start_counter("c1", &[]);
     let refused = post_until(&mut cluster, "refused", "not heard: c2.").await;
     refused.assert_problem(503, "older-counter");
-    let list = cluster.get(0, "/items/asd/readings").await;
-    list.assert_problem(503, "older-counter");
     let expire = cluster.coordinator(0).process.url() + "/expire?before=2025-05-01&tz=UTC";
     let expiry = ApiResponse::of(cluster.http.post(expire)).await;
     expiry.assert_problem(503, "older-counter");
-    let nodes = cluster.get(0, "/counters").await;
-    assert!(nodes.json["older_format"].to_string().contains(": c2."));
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     cluster.start_counter("c2", &[]);
     post_until(&mut cluster, "bob", "token").await;

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Setup};
@@ -41,7 +42,7 @@ fn expire_until(url: &str, wanted: impl Fn(&Ran) -> bool) {
         let ran = run(&[
             "expire", "--before", HORIZON, "--yes", "--force", "--url", url,
         ]);
-        wanted(&ran).then_some(()).ok_or(ran.stderr)
+        wanted(&ran).ok_or(ran.stderr)
     });
 }
 
@@ -68,7 +69,7 @@ async fn wait_for_horizon(cluster: &mut Cluster, prefix: &str) {
             replica["state"] == "complete" && replica["expired_before"] == HORIZON
         };
         let is_done = !replicas.is_empty() && replicas.values().all(has_it);
-        is_done.then_some(()).ok_or(format!("{replicas:?}"))
+        is_done.ok_or(format!("{replicas:?}"))
     })
     .await;
 }
@@ -83,7 +84,7 @@ async fn an_absent_a_wiped_and_a_restored_counter_agree_and_keep_no_old_text() {
     let earlier = backup(&url, &["--cluster-secret-file", &secret]);
     wait::until_blocking("texts on disk", || {
         let texts = found(&cluster, absent);
-        (texts == TEXTS).then_some(()).ok_or(texts)
+        (texts == TEXTS).ok_or(texts)
     });
     cluster.counter(absent).process.kill();
     expire_until(&url, |ran| {
@@ -138,7 +139,7 @@ async fn an_absent_a_wiped_and_a_restored_counter_agree_and_keep_no_old_text() {
 async fn a_backup_that_would_raise_the_horizon_needs_adopt() {
     let mut cluster = Cluster::prepare(Setup::new().counters(&["c1", "c2"]).partitions(2, 2));
     let node = Node::start(&["--partitions", "2"]);
-    let post = node.request(reqwest::Method::POST, "/readings");
+    let post = node.request(Method::POST, "/readings");
     assert_eq!(
         ApiResponse::of(post.json(&old_and_kept())).await.status,
         200
@@ -185,6 +186,29 @@ async fn a_backup_that_would_raise_the_horizon_needs_adopt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_horizon_in_only_one_partition_reaches_the_other_by_itself() {
+    let node = Node::start(&["--partitions", "2"]);
+    let posted = node
+        .request(Method::POST, "/readings")
+        .json(&old_and_kept());
+    assert_eq!(ApiResponse::of(posted).await.status, 200);
+    let torn = backup(node.url(), &[]);
+    expire(node.url());
+    let later = backup(node.url(), &[]);
+    Cluster::copy_dir(&later.path().join("p1of2"), &torn.path().join("p1of2"));
+
+    let mut cluster = Cluster::prepare(Setup::new().counters(&["c1", "c2"]).partitions(2, 2));
+    for name in ["c1", "c2"] {
+        restore(&cluster, torn.path(), name, "c1,c2");
+    }
+    cluster.start_counters();
+    cluster.start_coordinators();
+    cluster.wait_until_complete().await;
+    wait_for_horizon(&mut cluster, "").await;
+    assert_expired(&mut cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_move_carries_the_horizon_and_no_expired_text() {
     let mut cluster = Cluster::start(placement::setup()).await;
     send(&mut cluster, "/readings", Some(old_and_kept()), 200).await;
@@ -221,7 +245,7 @@ async fn a_carry_keeps_balances_and_notices_a_voided_half() {
         wait::until_blocking(text, || {
             let ran = run(&command.split(' ').collect::<Vec<_>>());
             let said = ran.stdout + &ran.stderr;
-            said.contains(text).then_some(()).ok_or(said)
+            said.contains(text).ok_or(said)
         });
     }
     assert_eq!(

@@ -19,7 +19,9 @@ mod amqp;
 mod backlog;
 mod conflicts;
 mod copies;
+mod dashboard;
 mod events;
+mod exactness;
 #[path = "../common/expiring.rs"]
 mod expiring;
 mod expiry;

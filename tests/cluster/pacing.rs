@@ -55,7 +55,7 @@ impl Backfill {
     async fn until_rounds_wait(&mut self, should_wait: bool) {
         wait::until("a change of pacing", async || {
             let waits = self.round().await;
-            ((waits > 0) == should_wait).then_some(()).ok_or(waits)
+            ((waits > 0) == should_wait).ok_or(waits)
         })
         .await;
     }

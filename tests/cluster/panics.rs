@@ -36,6 +36,8 @@ fn homes(task: Task) -> &'static [&'static str] {
         | Task::StoreCompaction => &["serve"],
         Task::StartupRead
         | Task::Maintenance
+        | Task::ReadRounds
+        | Task::Sentinels
         | Task::LogState
         | Task::SpendLock
         | Task::BrokerWatch

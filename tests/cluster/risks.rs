@@ -39,7 +39,7 @@ async fn post_slowly(cluster: &mut Cluster, items: Range<u64>, copies: u64) {
                 .values()
                 .filter_map(|counter| counter["items"].as_u64());
             let held = held.sum::<u64>();
-            (held == all).then_some(()).ok_or(held.to_string())
+            (held == all).ok_or(held.to_string())
         })
         .await;
     }
@@ -137,13 +137,19 @@ async fn reads_go_on_while_the_broker_or_two_counters_are_away() {
     for name in ["c1", "c2", "c3"] {
         cluster.counter_holds(name, 10).await;
     }
-    cluster.coordinator(0).links.down();
-    for name in ["c1", "c2", "c3"] {
-        cluster.counter(name).links.down();
-    }
-    cluster.shows(0, "asd", 10, "").await;
     for name in ["c2", "c3"] {
         cluster.counter(name).process.kill();
     }
-    cluster.shows(0, "asd", 10, "").await;
+    post(&mut cluster, 10, 5).await;
+    cluster.shows(0, "asd", 15, "").await;
+    cluster.coordinator(0).links.down();
+    cluster.counter("c1").links.down();
+    // Another coordinator may still reach the broker.
+    wait::until("a count that is not exact", async || {
+        let answer = cluster.get(0, "/items/asd/count").await;
+        assert_eq!(answer.json["count"], 15, "{}", answer.text);
+        (answer.json["exact"] == false).ok_or(answer.text)
+    })
+    .await;
+    assert_eq!(cluster.get(0, "/readyz?for=reads").await.status, 503);
 }

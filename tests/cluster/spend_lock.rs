@@ -20,7 +20,7 @@ async fn start_spenders(cluster: &mut Cluster) -> Spenders {
     cluster.wait_for_members(0, 3).await;
     wait::until_blocking("three members of the lock's queue", || {
         let voters = cluster.vhost.voters(node, Cluster::SPEND_LOCK);
-        (voters == Ok(3)).then_some(()).ok_or(voters)
+        (voters == Ok(3)).ok_or(voters)
     });
     let leader = cluster.vhost.leader(&cluster.broker, Cluster::SPEND_LOCK);
     assert_eq!(leader, Ok(0));

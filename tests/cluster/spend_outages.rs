@@ -35,7 +35,7 @@ async fn outage_shows(cluster: &mut Cluster, cause: &str) {
         let answer = cluster.spend(1, "during").await;
         assert_eq!(answer.status, 503, "{}", answer.text);
         let is_named = names_only(answer.json["detail"].as_str(), cause);
-        is_named.then_some(()).ok_or(answer.text)
+        is_named.ok_or(answer.text)
     })
     .await;
     cluster.wait_for_metric(1, UNAVAILABLE, 1).await;
@@ -45,7 +45,7 @@ async fn outage_shows(cluster: &mut Cluster, cause: &str) {
             let text = run(&["status", "--json", "--url", &url]).stdout;
             let status: serde_json::Value = serde_json::from_str(&text).expect("JSON");
             let is_named = names_only(status["why_not_spends"].as_str(), cause);
-            is_named.then_some(()).ok_or(text)
+            is_named.ok_or(text)
         });
         status_at(cluster, number, &["decides spends: NO. ", cause], false);
     }
@@ -152,7 +152,7 @@ async fn a_holder_that_cannot_reach_the_counters_hands_over() {
         let answer = cluster.spend(0, "a").await;
         assert_eq!(answer.status, 503, "{}", answer.text);
         let held = cluster.metric(0, "headcount_spend_lock_held").await;
-        (held == Some(1)).then_some(()).ok_or(answer.text)
+        (held == Some(1)).ok_or(answer.text)
     })
     .await;
     status_at(&mut cluster, 0, &["decides spends: NO. "], false);

@@ -1,6 +1,6 @@
 //! Hard limits in a cluster: one coordinator holds the broker's lock, and the other forwards to it.
 //!
-//! Invariant: whichever coordinator answers, spends answered as new never exceed a limit together.
+//! Invariant: whichever coordinator answers, the stored spends never exceed a limit together.
 
 use reqwest::header::{AUTHORIZATION, HeaderMap};
 use serde_json::{Value, json};
@@ -9,10 +9,11 @@ use crate::checker::spends::Outcome;
 use crate::cluster::spenders::Spenders;
 use crate::cluster::{Cluster, Setup};
 use crate::expiring::HORIZON;
-use crate::node::{ApiResponse, client_builder, run};
+use crate::node::{ApiResponse, client_builder, items, run};
 use crate::operations::status::status;
 use crate::partitions::{BUSY, moves, placement};
 use crate::wait;
+use headcount_replication::Token;
 use headcount_testkit::certificate::Certificate;
 
 const LOCK_QUEUE: &str = "headcount.spend-lock";
@@ -129,8 +130,7 @@ async fn two_coordinators_keep_one_limit_with_keys_tls_and_partitions() {
         None
     );
 
-    let figures = start_spenders(&cluster).await.finish(&mut cluster).await;
-    assert_eq!(figures.exceeded_by_unknown, 0, "{figures:?}");
+    start_spenders(&cluster).await.finish(&mut cluster).await;
     assert!(cluster.vhost.has_queue(cluster.broker.node(0), LOCK_QUEUE));
 
     let holder = holder(&mut cluster).await;
@@ -198,8 +198,47 @@ async fn a_rolling_restart_stores_nothing_above_a_limit() {
         process.restart();
         spenders.reach_limit_at(number).await;
     }
-    let figures = spenders.finish(&mut cluster).await;
-    assert_eq!(figures.exceeded_by_unknown, 0, "{figures:?}");
+    spenders.finish(&mut cluster).await;
+}
+
+/// The holder's link stalls at the pledge of a spend, or at its append. Those bytes arrive after a
+/// successor has decided another spend, and before a further failover.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_that_loses_the_network_stores_nothing_above_a_limit() {
+    for (stalls_append, winner) in [(true, "in-doubt"), (false, "successor")] {
+        let setup = Setup::new().counters(&["c1"]).coordinators(2);
+        let mut cluster = Cluster::start(setup).await;
+        let first = spend(&mut cluster, 0, &body("first", 0)).await;
+        let token = Token::decode(first.json["token"].as_str().expect(&first.text)).unwrap();
+        // Only batches have the epoch.
+        let epoch = token.epoch.0.to_le_bytes();
+        let pattern: &[u8] = if stalls_append { &epoch } else { b"in-doubt" };
+        cluster.coordinator(0).links.first().hold_at(pattern);
+        let url = cluster.coordinator(0).process.url() + "/spend";
+        let in_doubt = tokio::spawn(cluster.http.post(url).json(&body("in-doubt", 10)).send());
+        cluster.coordinator(0).links.first().held().await;
+        let decides = async |cluster: &mut Cluster, coordinator, id| {
+            let answer = spend(cluster, coordinator, &body(id, 10)).await;
+            let expected = if id == winner { 200 } else { 402 };
+            assert_eq!(answer.status, expected, "{id}: {}", answer.text);
+        };
+        decides(&mut cluster, 1, "successor").await;
+
+        cluster.coordinator(0).links.up();
+        assert_eq!(in_doubt.await.unwrap().unwrap().status(), 503);
+        cluster.post_surely(0, &items("behind-it", 0, 1)).await;
+        cluster.coordinator(1).process.kill();
+        for id in ["in-doubt", "successor"] {
+            decides(&mut cluster, 0, id).await;
+        }
+        let list = cluster
+            .get(0, "/items/acme/readings?consistency=strong")
+            .await;
+        let readings = list.json["readings"].as_array().expect(&list.text).iter();
+        let mut ids: Vec<_> = readings.map(|reading| reading["id"].as_str()).collect();
+        ids.sort_unstable();
+        assert_eq!(ids, [Some("first"), Some(winner)]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -212,8 +251,7 @@ async fn limits_hold_while_partitions_move() {
     placement::sees_through(&mut cluster, "apply --remove c2 --wait --yes").await;
     moves::settles(&mut cluster, &mut replicas, &["c1", "c3", "c4"]).await;
     spenders.reach_limits().await;
-    let figures = spenders.finish(&mut cluster).await;
-    assert_eq!(figures.exceeded_by_unknown, 0, "{figures:?}");
+    spenders.finish(&mut cluster).await;
     let retried = spend(&mut cluster, 1, &body("a", 10)).await;
     assert_eq!(outcome(&retried), Outcome::Repeat(10));
 }
@@ -309,7 +347,7 @@ async fn no_coordinator_spends_in_an_expired_period_or_with_an_expired_id() {
     let expire = format!("/expire?before={HORIZON}");
     wait::until("an expiry", async || {
         let answer = post(&mut cluster, 0, &expire, &Value::Null).await;
-        (answer.status == 200).then_some(()).ok_or(answer.text)
+        (answer.status == 200).ok_or(answer.text)
     })
     .await;
     old["time"] = json!(HORIZON);

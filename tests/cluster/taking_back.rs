@@ -132,6 +132,51 @@ async fn a_counter_from_an_older_copy_brings_nothing_back_and_is_purged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_succeeds_only_once_every_live_coordinator_refuses_the_tenant() {
+    let setup = Setup::new().counters(&["c1"]).coordinators(2).patient();
+    let mut cluster = Cluster::start(setup).await;
+    let is_done = |response: &ApiResponse| response.status == 200;
+    // Now the other coordinator cannot learn of erasures from a counter.
+    cluster.counter("c1").process.kill();
+    let path = "/tenants/single-spends";
+    send_until(&mut cluster, 0, Method::DELETE, path, None, is_done).await;
+    let late = Some(items("single-spends", 0, 1));
+    let post = send_until(&mut cluster, 1, Method::POST, "/items", late, |_| true).await;
+    assert_eq!(post.status, 422, "{}", post.text);
+    let spend = cluster.spend(1, "late").await;
+    assert_eq!(spend.status, 422, "{}", spend.text);
+
+    let other = cluster.coordinator(1).process.url();
+    cluster.coordinator(1).process.kill();
+    let path = "/tenants/gone";
+    let untold = send_until(&mut cluster, 0, Method::DELETE, path, None, |_| true).await;
+    untold.assert_problem(503, "outcome-unknown");
+    assert!(untold.text.contains(&other), "{}", untold.text);
+    send_until(&mut cluster, 0, Method::DELETE, path, None, is_done).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_coordinator_without_the_route_for_notices_does_not_block_an_erasure() {
+    let mut cluster = Cluster::start(Setup::new().counters(&["c1"]).patient()).await;
+    // A single node answers 404, as a coordinator of release 0.10 does.
+    let older = Node::start(&[]);
+    cluster.start_coordinator_through(&[0], &["c1"], &["--advertise-url", older.url()]);
+    cluster.exact_count(1, "nobody", "").await;
+    let is_done = |response: &ApiResponse| response.status == 200;
+    wait::until("a notice", async || {
+        let erased = send_until(&mut cluster, 0, Method::DELETE, "/tenants/a", None, |_| {
+            true
+        })
+        .await;
+        assert!(!erased.text.contains(older.url()), "{}", erased.text);
+        let metrics = older.get("/metrics").await.text;
+        let has_notice = metrics.contains(r#"method="POST",status="404""#);
+        (has_notice && is_done(&erased)).ok_or(erased.text)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_move_keeps_voids_and_marks() {
     let mut cluster = Cluster::start(placement::setup()).await;
     post_both(&mut cluster).await;

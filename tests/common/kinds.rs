@@ -88,7 +88,7 @@ impl Change {
                 Value::Null => ApiResponse::of(request).await,
                 body => ApiResponse::of(request.json(body)).await,
             };
-            (answer.status == 200).then_some(()).ok_or(answer.text)
+            (answer.status == 200).ok_or(answer.text)
         })
         .await;
     }

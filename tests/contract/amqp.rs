@@ -2,7 +2,7 @@
 //!
 //! Invariant: every cluster has its own virtual host.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use headcount_log::{Log, StoreStatus};
@@ -10,7 +10,7 @@ use headcount_log_amqp::{
     AmqpLog, AmqpOptions, AmqpRole, AmqpUrl, Announcement, LogStatus, Nodes, Presence, QueueType,
     Role,
 };
-use headcount_model::{Batch, CounterName};
+use headcount_replication::{Batch, CounterName};
 use lapin::options::{
     BasicPublishOptions, ConfirmSelectOptions, ExchangeDeclareOptions, ExchangeDeleteOptions,
     QueueDeclareOptions, QueueDeleteOptions,
@@ -39,6 +39,8 @@ pub struct Cluster {
     /// The announcements that coordinators hear. There are none, so only named counters are
     /// declared.
     nobody: watch::Sender<Arc<Nodes>>,
+    /// Announces a coordinator that names nobody, without which no empty counter begins.
+    announcer: OnceLock<Presence>,
 }
 
 impl Cluster {
@@ -57,6 +59,7 @@ impl Cluster {
             broker_port,
             options,
             nobody: watch::channel(Arc::default()).0,
+            announcer: OnceLock::new(),
         }
     }
 
@@ -116,17 +119,26 @@ impl Cluster {
 
     /// A coordinator that hears announcements, and publishes to the counters that it hears.
     pub fn coordinator_that_hears(&self, counters: &[&str]) -> (AmqpLog, Presence) {
-        let itself = || Announcement {
-            role: Role::Coordinator,
-            ..Announcement::default()
-        };
-        let presence = Presence::start(self.options.clone(), "k".to_owned(), Arc::new(itself));
+        let presence = self.announce_coordinator();
         let role = AmqpRole::Coordinator {
             counters: counters.iter().map(|text| name(text)).collect(),
             former: Vec::new(),
             nodes: presence.nodes(),
         };
         (AmqpLog::start(self.options.clone(), role), presence)
+    }
+
+    /// Ends the announcements that began with the first coordinator.
+    pub fn silence_coordinators(&mut self) {
+        self.announcer.take();
+    }
+
+    fn announce_coordinator(&self) -> Presence {
+        let itself = || Announcement {
+            role: Role::Coordinator,
+            ..Announcement::default()
+        };
+        Presence::start(self.options.clone(), "k".to_owned(), Arc::new(itself))
     }
 
     fn coordinator_with(&self, options: AmqpOptions, counters: &[&str]) -> AmqpLog {
@@ -140,6 +152,7 @@ impl Cluster {
         counters: &[&str],
         former: &[&str],
     ) -> AmqpLog {
+        self.announcer.get_or_init(|| self.announce_coordinator());
         let names = |of: &[&str]| of.iter().map(|text| name(text)).collect();
         let role = AmqpRole::Coordinator {
             counters: names(counters),
@@ -213,7 +226,7 @@ impl Cluster {
             let known = channel.queue_declare(name, passive, FieldTable::default());
             let known = known.await.expect("it exists");
             let counts = (known.message_count(), known.consumer_count());
-            (counts == (messages, 0)).then_some(()).ok_or(counts)
+            (counts == (messages, 0)).ok_or(counts)
         })
         .await;
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, StoreStatus, wire};
-use headcount_log_amqp::{Poison, SMALL_FRAME_BYTES, SkipOutcome, skip_poison};
-use headcount_model::{Batch, BatchId, Mark, Partition, history_mark};
+use headcount_log_amqp::{Poison, SkipOutcome, skip_poison};
+use headcount_replication::{Mark, history_mark};
 use lapin::BasicProperties;
 use lapin::types::{AMQPValue, FieldTable};
 use parking_lot::Mutex;
@@ -208,20 +208,18 @@ async fn an_adopted_store_that_comes_late_makes_its_history_required() {
     assert!(cluster.has_marker("replaced").await);
 }
 
-/// Its items would be added to the count of another tenant.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_of_another_partition_is_not_handed_over() {
     let cluster = Cluster::new();
     let _log = cluster.coordinator(&["c1"]);
     let mut counter = cluster.counter("c1");
     counter.begins().await;
-    let theirs = batch(1, 1);
-    let id = BatchId {
-        partition: Partition(7),
-        ..theirs.id()
-    };
-    let foreign = Batch::new(id, 0, theirs.tenants().to_vec());
-    cluster.publish(&wire::encode(&foreign)).await;
+    let mut bytes = wire::encode(&batch(1, 1));
+    // The partition follows the magic and the version. The checksum ends the batch.
+    bytes[4] = 7;
+    bytes.truncate(bytes.len() - 4);
+    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+    cluster.publish(&bytes).await;
     let refused = counter.next().await;
     let Err(DeliveryError::Undecodable { detail, .. }) = &refused else {
         panic!("{refused:?}");
@@ -288,14 +286,13 @@ async fn leaves_two_messages(cluster: &Cluster, counter: &mut Counter) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn headers_that_exceed_small_frames_do_not_block_a_queue() {
-    let mut cluster = Cluster::new();
-    cluster.options.frame_bytes_max = Some(SMALL_FRAME_BYTES);
+async fn headers_that_almost_fill_a_frame_do_not_block_a_queue() {
+    let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     let mut counter = cluster.counter("c1");
     counter.begins().await;
     let mut headers = FieldTable::default();
-    let long = "x".repeat(2 * SMALL_FRAME_BYTES as usize);
+    let long = "x".repeat(127 * 1024);
     headers.insert("trace".into(), AMQPValue::LongString(long.into()));
     let properties = BasicProperties::default().with_headers(headers);
     cluster.publish_with(b"of a stranger", properties).await;

@@ -10,7 +10,7 @@ use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, StoreStatus}
 use headcount_log_amqp::{
     AmqpDeliveries, AmqpOptions, Announcement, ConsumerStatus, Presence, Role,
 };
-use headcount_model::Batch;
+use headcount_replication::Batch;
 use parking_lot::Mutex;
 
 use crate::amqp::name;
@@ -125,6 +125,7 @@ impl Counter {
         let Delivered::PossibleLoss { why: told } = &delivered else {
             panic!("{delivered:?} instead of {why}");
         };
+        let told = told.as_str();
         assert!(told.contains(why), "{told} instead of {why}");
     }
 

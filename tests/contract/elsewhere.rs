@@ -189,6 +189,7 @@ async fn a_generation_held_by_a_paused_process_is_no_loss() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_that_hears_nobody_does_not_choose_a_node() {
     let (mut cluster, wiped) = behind_an_imported_node().await;
+    cluster.silence_coordinators();
     cluster.options.witnesses = vec![name("c2")].into();
     cluster.counter("c2").stays_quiet(RENEWED).await;
     assert_eq!(wiped.generations("c2").await, None);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use headcount_log::{Delivered, Deliveries, Delivery, StoreStatus};
 use headcount_log_amqp::{AmqpLog, QueueType, remove_counter};
-use headcount_model::KeptGeneration;
+use headcount_replication::KeptGeneration;
 use lapin::options::{
     BasicGetOptions, BasicNackOptions, BasicPublishOptions, QueueDeclareOptions,
     QueueDeleteOptions, QueuePurgeOptions,
@@ -374,11 +374,11 @@ async fn the_counter_with_the_last_generation_is_not_removed() {
     let cluster = Cluster::new();
     append(&cluster.coordinator(&["c1", "c2"]), 1, 1).await;
     forget_messages(&cluster).await;
-    let refused = remove_counter(cluster.options.clone(), &name("c2")).await;
+    let refused = remove_counter(cluster.options.clone(), &name("c2"), &|_| None).await;
     let why = refused.expect_err("the last one").to_string();
     assert!(why.contains("run the command again"), "{why}");
     assert!(!cluster.has_marker("removed.c2").await);
     put(&cluster, b"as if renewed").await;
-    let removed = remove_counter(cluster.options.clone(), &name("c2")).await;
+    let removed = remove_counter(cluster.options.clone(), &name("c2"), &|_| None).await;
     assert_eq!(removed, Ok(Some(1)));
 }

@@ -7,10 +7,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use headcount_log::{AppendError, Delivered, Deliveries, Delivery, DeliveryTag, Log, local};
-use headcount_model::{
-    Batch, BatchId, Epoch, ItemHash, NewBits, NewItems, Partition, Sequence, TenantItems,
-    TenantName,
-};
+use headcount_model::{ItemHash, NewBits, NewItems, TenantItems, TenantName};
+use headcount_replication::{Batch, BatchId, Epoch, Sequence};
 
 use crate::amqp::Cluster;
 
@@ -21,7 +19,6 @@ pub const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn batch(epoch: u128, sequence: Sequence) -> Arc<Batch> {
     let id = BatchId {
-        partition: Partition(0),
         epoch: Epoch(epoch),
         sequence,
     };

@@ -44,8 +44,12 @@ async fn a_removed_counter_stays_removed() {
         named: vec!["c1".to_owned(), "c2".to_owned()],
         ..Announcement::default()
     };
-    let presence = Presence::start(cluster.options.clone(), "k".to_owned(), Arc::new(settings));
-    let refused = remove_counter(cluster.options.clone(), &name("c2")).await;
+    // The node `k` is the cluster's own coordinator, which names no counters.
+    let presence = Presence::start(cluster.options.clone(), "k2".to_owned(), Arc::new(settings));
+    let mut nodes = presence.nodes();
+    let heard = nodes.wait_for(|nodes| nodes.contains_key("k2"));
+    assert!(tokio::time::timeout(TEST_TIMEOUT, heard).await.is_ok());
+    let refused = remove_counter(cluster.options.clone(), &name("c2"), &|_| None).await;
     assert!(
         refused
             .expect_err("named")
@@ -53,7 +57,7 @@ async fn a_removed_counter_stays_removed() {
             .contains("settings of k")
     );
     drop(presence);
-    let removed = remove_counter(cluster.options.clone(), &name("c2")).await;
+    let removed = remove_counter(cluster.options.clone(), &name("c2"), &|_| None).await;
     assert_eq!(removed, Ok(Some(1)));
     append(&log, 1, 2).await;
     reports(&log, |status| status.removed.contains_key(&name("c2"))).await;
@@ -85,7 +89,7 @@ async fn nothing_is_removed_while_a_coordinator_declares() {
     append(&log, 1, 1).await;
     let declaring = locked(&cluster).await;
     let c2 = name("c2");
-    let mut removing = std::pin::pin!(remove_counter(cluster.options.clone(), &c2));
+    let mut removing = std::pin::pin!(remove_counter(cluster.options.clone(), &c2, &|_| None));
     let early = tokio::time::timeout(Duration::from_secs(3), &mut removing).await;
     assert!(early.is_err(), "{early:?}");
     assert!(!cluster.has_marker("removed.c2").await);
@@ -104,7 +108,7 @@ async fn a_counter_that_came_back_is_not_removed() {
     let store = counter.stop().await;
     let declaring = locked(&cluster).await;
     let c2 = name("c2");
-    let mut removing = std::pin::pin!(remove_counter(cluster.options.clone(), &c2));
+    let mut removing = std::pin::pin!(remove_counter(cluster.options.clone(), &c2, &|_| None));
     let early = tokio::time::timeout(Duration::from_secs(3), &mut removing).await;
     assert!(early.is_err(), "{early:?}");
     let mut counter = cluster.counter_over("c2", store);
@@ -122,6 +126,6 @@ async fn a_counter_whose_markers_are_gone_is_still_known() {
     let cluster = Cluster::new();
     append(&cluster.coordinator(&["c1", "c2"]), 1, 1).await;
     cluster.delete_exchange("founding.c2").await;
-    let removed = remove_counter(cluster.options.clone(), &name("c2")).await;
+    let removed = remove_counter(cluster.options.clone(), &name("c2"), &|_| None).await;
     assert_eq!(removed, Ok(Some(1)));
 }

@@ -58,8 +58,9 @@ async fn takes_part_by(cluster: &Cluster, secret: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_sealed_once_all_of_its_nodes_sign() {
-    let cluster = Cluster::new();
+    let mut cluster = Cluster::new();
     append(&cluster.coordinator(&["c1"]), 1, 1).await;
+    cluster.silence_coordinators();
     let by = SealOptions::default();
     let operator = || seal_cluster(with_secret(&cluster, OLD), 9, &by);
     let options = with_secret(&cluster, OLD);

@@ -15,21 +15,18 @@ use crate::broker::refusal;
 
 const QUEUE: &str = "headcount.spend-lock";
 
-fn announce(options: &AmqpOptions, life: u64, spend_lock_version: u8) -> Presence {
+fn announce(options: &AmqpOptions, life: u64) -> Presence {
     let own = move || Announcement {
         role: Role::Coordinator,
         life,
-        spend_lock_version,
+        spend_lock_version: SpendLock::VERSION,
         ..Announcement::default()
     };
     Presence::start(options.clone(), life.to_string(), Arc::new(own))
 }
 
 async fn until(what: &str, is_met: impl Fn() -> bool) {
-    wait::until(what, async || {
-        is_met().then_some(()).ok_or_else(String::new)
-    })
-    .await;
+    wait::until(what, async || is_met().ok_or_else(String::new)).await;
 }
 
 async fn take(lock: &SpendLock) -> u64 {
@@ -53,7 +50,7 @@ async fn declare(cluster: &Cluster, options: QueueDeclareOptions) -> Result<u32,
 async fn the_spend_lock_is_taken_on_request_announced_and_handed_over() {
     let cluster = Cluster::new();
     cluster.restrict();
-    let nodes = [1, 2].map(|life| announce(&cluster.options, life, SpendLock::VERSION));
+    let nodes = [1, 2].map(|life| announce(&cluster.options, life));
     let [first, second] = nodes.each_ref().map(SpendLock::start);
     until("both nodes", || nodes[1].nodes().borrow().len() == 2).await;
     let unused = declare(&cluster, QueueDeclareOptions::default().passive()).await;
@@ -65,8 +62,8 @@ async fn the_spend_lock_is_taken_on_request_announced_and_handed_over() {
         second.other_holder().is_some_and(|node| node.life == 1)
     })
     .await;
-    let as_release_0_7 = declare(&cluster, QueueDeclareOptions::exclusive()).await;
-    assert!(as_release_0_7.unwrap_err().contains("405"));
+    let exclusively = declare(&cluster, QueueDeclareOptions::exclusive()).await;
+    assert!(exclusively.unwrap_err().contains("405"));
     assert_eq!(
         (first.confirm().await, second.confirm().await),
         (Some(tenure), None)
@@ -81,7 +78,7 @@ async fn the_spend_lock_is_taken_on_request_announced_and_handed_over() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenure_ends_with_its_connection_or_any_foreign_change_of_the_queue() {
     let cluster = Cluster::new();
-    let node = announce(&cluster.options, 1, SpendLock::VERSION);
+    let node = announce(&cluster.options, 1);
     let lock = SpendLock::start(&node);
     let first = take(&lock).await;
     cluster.disconnect();
@@ -102,17 +99,4 @@ async fn a_tenure_ends_with_its_connection_or_any_foreign_change_of_the_queue() 
         }
         assert_ne!(lock.confirm().await, Some(tenure));
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_released_lock_is_taken_without_a_request_while_release_0_7_is_heard() {
-    let cluster = Cluster::new();
-    let nodes = [1, 2].map(|life| announce(&cluster.options, life, SpendLock::VERSION));
-    let [first, second] = nodes.each_ref().map(SpendLock::start);
-    take(&first).await;
-    first.release().await;
-    until("the end of the claim", || second.other_holder().is_none()).await;
-    assert_eq!(second.tenure(), None);
-    let _older = announce(&cluster.options, 3, 0);
-    until("a holder", || second.tenure().is_some()).await;
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::node::{ApiResponse, Node, free_address};
-use headcount_testkit::wait;
+use headcount_testkit::{process, wait};
 
 /// Runs a script of this directory against a node. The script prints its results.
 fn script(program: &str, name: &str, args: &[&str]) -> String {
@@ -32,11 +32,8 @@ fn python_gets_each_answer_and_keeps_its_connection() {
 #[test]
 fn the_events_of_the_cloud_events_sdk_count_once_in_every_mode() {
     let node = Node::start(&[]);
-    // This directory is in that of all builds, beside the tools.
-    let python = concat!(
-        env!("CARGO_TARGET_TMPDIR"),
-        "/../tools/cloudevents/bin/python"
-    );
+    let python = process::builds().join("tools/cloudevents/bin/python");
+    let python = python.to_str().expect("text");
     assert_eq!(script(python, "cloud_events.py", &[node.url()]), "ok\n");
 }
 

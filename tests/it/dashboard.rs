@@ -3,10 +3,11 @@
 //! Invariant: it shows what the service knows while it changes, and to nobody what their key does
 //! not allow.
 
+mod outages;
 mod sub_paths;
 
 use reqwest::Method;
-use reqwest::header::{COOKIE, HeaderValue, ORIGIN, SET_COOKIE};
+use reqwest::header::{COOKIE, ORIGIN, SET_COOKIE};
 
 use crate::cli::export::{FIELDS, fill};
 use crate::node::{ApiResponse, Node, run};
@@ -43,6 +44,18 @@ fn people_choose_read_and_download_usage_in_any_zone() {
 fn people_compare_and_invoice_all_tenants_and_see_windows_and_cohorts() {
     let node = Node::start(&[]);
     Browser::start("all-usage", &[node.url()]).expect("ok");
+}
+
+#[test]
+fn every_panel_link_and_download_obeys_the_address() {
+    let node = Node::start(&[]);
+    Browser::start("selection", &[node.url()]).expect("ok");
+}
+
+#[test]
+fn the_focus_stays_and_a_phone_shows_whole_amounts_and_invalid_days() {
+    let node = Node::start(&[]);
+    Browser::start("hands", &[node.url()]).expect("ok");
 }
 
 #[test]
@@ -153,21 +166,11 @@ async fn only_pages_of_the_service_use_its_cookie() {
 }
 
 #[tokio::test]
-async fn signing_out_ends_a_session_of_an_earlier_release_only_if_it_is_this_services() {
+async fn signing_out_removes_the_cookie_of_the_page() {
     let dir = tempfile::tempdir().expect("a directory");
-    let data_dir = dir.path().join("data");
-    let key = add(&data_dir, "ops", &["--scope=read"]);
-    let node = Node::start_in(&data_dir, &[]);
-    for (key, ends) in [(key.as_str(), true), ("hck_0", false)] {
-        let request = node.request(Method::DELETE, "/dashboard/session");
-        let request = request.header(COOKIE, format!("headcount-key={key}"));
-        let answer = request.header("Headcount-Page", "443/a/").send().await;
-        let answer = answer.expect("an answer");
-        let removed = Vec::from_iter(answer.headers().get_all(SET_COOKIE));
-        let own = "headcount-key-443%2Fa%2F=; Path=/a/; HttpOnly; SameSite=Strict; Max-Age=0";
-        assert_eq!(removed[0], own);
-        let is_earlier =
-            |cookie: &&HeaderValue| cookie.as_bytes().starts_with(b"headcount-key=; Path=/;");
-        assert_eq!(removed.iter().any(is_earlier), ends);
-    }
+    let node = Node::start_in(&dir.path().join("data"), &[]);
+    let request = node.request(Method::DELETE, "/dashboard/session");
+    let answer = request.header("Headcount-Page", "443/a/").send().await;
+    let own = "headcount-key-443%2Fa%2F=; Path=/a/; HttpOnly; SameSite=Strict; Max-Age=0";
+    assert_eq!(answer.expect("an answer").headers()[SET_COOKIE], own);
 }

@@ -1,10 +1,12 @@
-//! The settings that the image, the compose file and the Kubernetes manifests pass to the program.
+//! The settings that the image, the compose file, the Kubernetes manifests and the systemd unit
+//! pass to the program, and the unit's check of its volume.
 //!
 //! Invariant: each of these settings exists. The program would ignore a misspelt variable.
 
 use crate::node::{Node, headcount, run};
 use headcount_testkit::{ports, process};
 
+const UNIT: &str = include_str!("../../deploy/headcount.service");
 const DOCKERFILE: &str = include_str!("../../Dockerfile");
 const COMPOSE: &str = include_str!("../../docker-compose.yml");
 const PARTITIONED: &str = include_str!("../../deploy/partitioned.env");
@@ -28,24 +30,96 @@ fn variables(text: &str) -> Vec<&str> {
 #[test]
 fn the_image_the_compose_file_and_the_manifests_use_settings_that_exist() {
     // The help of a command names the environment variable of each of its settings.
-    let commands = ["serve", "coordinator", "counter", "health"];
+    let commands = ["serve", "coordinator", "counter", "health", "status"];
     let help = commands.map(|command| run(&[command, "--help"]).stdout);
     let dockerfile = variables(DOCKERFILE);
     let compose = variables(COMPOSE);
     let kubernetes = variables(KUBERNETES);
-    let systemd = variables(include_str!("../../deploy/headcount.service"));
+    let systemd = variables(UNIT);
+    let manual = variables(include_str!("../../docs/operating/production.md"));
     let scaled = [variables(PARTITIONED), variables(SCALED)].concat();
-    for named in [&dockerfile, &compose, &kubernetes, &systemd, &scaled] {
+    for named in [
+        &dockerfile,
+        &compose,
+        &kubernetes,
+        &systemd,
+        &manual,
+        &scaled,
+    ] {
         assert!(!named.is_empty());
     }
-    let all = [dockerfile, compose, kubernetes, systemd, scaled].concat();
+    let all = [dockerfile, compose, kubernetes, systemd, manual, scaled].concat();
     for variable in all {
-        let shown = format!("[env: {variable}=");
+        let shown = ["=", "]"].map(|end| format!("[env: {variable}{end}"));
         assert!(
-            help.iter().any(|help| help.contains(&shown)),
+            help.iter()
+                .any(|help| shown.iter().any(|text| help.contains(text))),
             "no setting has the variable {variable}"
         );
     }
+}
+
+/// Runs the unit's `ExecStartPre` as systemd reads it, with `lib` in place of `/var/lib`.
+#[cfg(target_os = "linux")]
+fn check_volume(lib: &std::path::Path) -> process::Ran {
+    let unit = UNIT
+        .replace("\\\n", " ")
+        .replace("%%", "%")
+        .replace("$$", "$");
+    let unit = unit.replace("/var/lib", lib.to_str().expect("text"));
+    let setting = |name| unit.lines().find_map(|line| line.strip_prefix(name));
+    for name in setting("StateDirectory=").expect("directories").split(' ') {
+        std::fs::create_dir_all(lib.join(name)).expect("made");
+    }
+    let [variable, check] =
+        ["Environment=", "ExecStartPre="].map(|name| setting(name).expect(name));
+    let command = format!("{variable} {check}");
+    process::run(process::command("sh").args(["-c", &command]), "")
+}
+
+/// A link to `/dev` stands for a mounted volume: the check only asks for the device.
+#[cfg(target_os = "linux")]
+#[test]
+fn the_unit_does_not_start_without_a_volume_that_it_has_had() {
+    use std::fs;
+
+    for mount_point in ["headcount", "headcount/data"] {
+        let lib = tempfile::tempdir().expect("a directory");
+        let (lib, mount_point) = (lib.path(), lib.path().join(mount_point));
+        let starts = || check_volume(lib).status.success();
+        let mount = || {
+            fs::remove_dir_all(&mount_point).expect("removed");
+            std::os::unix::fs::symlink("/dev", &mount_point).expect("linked");
+        };
+        let unmount = || {
+            fs::remove_file(&mount_point).expect("removed");
+            fs::create_dir_all(lib.join("headcount/data")).expect("made");
+        };
+        assert!(starts(), "the first start without a volume");
+        fs::create_dir(lib.join("headcount/data")).expect("made");
+        assert!(starts(), "a later start without a volume");
+
+        mount();
+        assert!(starts());
+        unmount();
+        assert!(!starts());
+        mount();
+        assert!(starts());
+
+        unmount();
+        let told = check_volume(lib).stderr;
+        let remedy = told.split_once("not mounted. Mount it, or delete ");
+        let marker = remedy.and_then(|(_, rest)| rest.split(' ').next());
+        fs::remove_file(marker.expect(&told)).expect("removed");
+        assert!(starts());
+    }
+}
+
+#[test]
+fn the_unit_requires_the_mounts_of_its_data_directory() {
+    let setting = |name| UNIT.lines().find_map(|line| line.strip_prefix(name));
+    let data_dir = setting("Environment=HEADCOUNT_DATA_DIR=").expect("a directory");
+    assert_eq!(setting("RequiresMountsFor="), Some(data_dir));
 }
 
 /// `promtool` checks the rules, but does not know which metrics exist.

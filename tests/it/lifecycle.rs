@@ -132,7 +132,7 @@ async fn a_second_signal_ends_the_delay_at_once() {
     node.signal(Signal::TERM);
     wait::until("a node that is not ready", async || {
         let ready = node.get("/readyz").await;
-        (ready.status == 503).then_some(()).ok_or(ready.text)
+        (ready.status == 503).ok_or(ready.text)
     })
     .await;
     node.signal(Signal::TERM);

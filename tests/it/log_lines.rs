@@ -203,7 +203,7 @@ async fn an_item_can_be_traced_by_its_request_id() {
         .find(|line| line["span"]["request_id"] == "order-7")
         .expect("the request is in the log");
     assert_eq!(acknowledged["sequence"], 2, "{text}");
-    let batch = |line: &Value| ["partition", "epoch", "sequence"].map(|name| line[name].clone());
+    let batch = |line: &Value| ["epoch", "sequence"].map(|name| line[name].clone());
     let committed = says("batch committed").filter(|line| batch(line) == batch(acknowledged));
     assert_eq!(committed.count(), 1, "{text}");
 }

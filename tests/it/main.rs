@@ -32,7 +32,7 @@ mod proxied_names;
 mod readme;
 mod recipes;
 mod risks;
-mod rust_programs;
+mod rust_client;
 mod security;
 mod sockets;
 mod storage;

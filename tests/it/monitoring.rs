@@ -148,7 +148,7 @@ async fn callers_that_leave_show_as_abandoned_spends_and_not_as_wrong_posts() {
     let abandoned = async |count| {
         wait::until("abandoned spends", async || {
             let seen = metric(&node, "spends_abandoned_total").await;
-            (seen == Some(count)).then_some(()).ok_or(seen)
+            (seen == Some(count)).ok_or(seen)
         })
         .await;
     };

@@ -91,12 +91,12 @@ async fn the_dashboard_uses_the_name_that_it_shows() {
 }
 
 #[test]
-fn a_release_that_takes_names_only_in_paths_is_not_asked_to_erase_such_a_name() {
+fn such_a_name_is_not_erased_by_its_path_if_a_proxy_hides_the_other_route() {
     let counts = json!({"counts": [{"tenant": "/acme", "count": 1}], "exact": true});
     let (url, targets) = scripted(vec![(200, counts), (404, json!({"detail": "no route"}))]);
     let ran = run(&["erase", "/acme", "--yes", "--url", &url]);
     assert_eq!(ran.status.code(), Some(1));
-    for part in ["nothing was erased", "a proxy could change", "upgrade it"] {
+    for part in ["nothing was erased", "a proxy hides the path /tenant"] {
         assert!(ran.stderr.contains(part), "{}", ran.stderr);
     }
     let expected = [

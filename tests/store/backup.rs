@@ -5,29 +5,23 @@
 use std::ops::Range;
 use std::path::Path;
 
-use headcount_model::{Partition, Partitioning};
 use headcount_store::data_dir::{DataDir, ExpectedOwner};
 use headcount_store::disk::{
     BackupCheck, BackupDir, BackupError, BackupSummary, DiskStore, RestoredDir,
 };
-use headcount_store::{Store, StoreReader, StoreShape};
+use headcount_store::{Store, StoreReader};
 use proptest::prelude::*;
 
 use super::harness::{count, files, hashes, owner, tenant, tiny, verify};
-
-const SHAPE: StoreShape = StoreShape {
-    partitioning: Partitioning::SINGLE,
-};
 
 /// A complete store, which belongs to `counter`.
 fn open(path: &Path, counter: &str) -> DiskStore {
     let owner = ExpectedOwner {
         counter: counter.to_owned(),
-        partitioning: Partitioning::SINGLE,
         ..owner()
     };
     let dir = DataDir::open(path, &owner).expect("opened");
-    let mut store = DiskStore::open(dir, SHAPE, tiny()).expect("opened");
+    let mut store = DiskStore::open(dir, tiny()).expect("opened");
     store.set_complete(true);
     store.commit().expect("committed");
     store
@@ -35,7 +29,7 @@ fn open(path: &Path, counter: &str) -> DiskStore {
 
 /// Inserts ids of a tenant. Returns how many were new.
 fn insert(store: &mut DiskStore, name: &str, ids: Range<u32>) -> u64 {
-    let inserted = store.insert(Partition(0), &tenant(name), &hashes(ids));
+    let inserted = store.insert(&tenant(name), &hashes(ids));
     inserted.expect("inserted")
 }
 

@@ -5,11 +5,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use headcount_model::{Generation, KeptGeneration};
+use headcount_replication::{Generation, KeptGeneration};
 use headcount_store::verify::recount;
 use headcount_store::{Store, StoreError, StoreReader};
 
-use super::harness::{batch, count, files, insert, open_disk, owner, shape};
+use super::harness::{batch, count, files, insert, open_disk};
 
 fn only_file(dir: &Path, prefix: &str) -> PathBuf {
     let mut found: Vec<PathBuf> = files(dir)
@@ -356,6 +356,5 @@ fn a_store_cannot_be_opened_twice() {
     let reader = store.reader();
     drop(store);
     open_disk(dir.path()).expect("free again, whoever still reads");
-    assert_eq!(reader.committed().partitioning(), shape().partitioning);
-    assert_eq!(owner().partitioning, shape().partitioning);
+    drop(reader);
 }

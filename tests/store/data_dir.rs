@@ -4,13 +4,14 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
-use headcount_model::{ItemHash, Partitioning, Position};
+use headcount_model::ItemHash;
+use headcount_replication::Position;
 use headcount_store::data_dir::{DataDir, ExpectedOwner, LOCAL_COUNTER};
 use headcount_store::disk::{DiskOptions, DiskStore};
 use headcount_store::{Store, StoreError};
 use proptest::prelude::*;
 
-use super::harness::{count, insert, open_disk, owner, shape, tenant};
+use super::harness::{count, insert, open_disk, owner, tenant};
 
 #[test]
 fn a_directory_is_created_and_recognized_on_reopening() {
@@ -100,6 +101,25 @@ fn a_store_whose_directory_is_gone_ingests_no_snapshot() {
 }
 
 #[test]
+fn an_identity_of_several_partitions_is_refused() {
+    let dir = tempfile::tempdir().expect("a directory");
+    drop(DataDir::open(dir.path(), &owner()).expect("made"));
+    let path = dir.path().join("IDENTITY");
+    let mut bytes = fs::read(&path).expect("read");
+    // The number follows the magic, the version and the cluster. The checksum ends the file.
+    assert_eq!(bytes[28..30], [1, 0]);
+    bytes[28] = 3;
+    bytes.truncate(bytes.len() - 4);
+    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+    fs::write(&path, &bytes).expect("written");
+    let refused = DataDir::open(dir.path(), &owner());
+    assert!(
+        matches!(refused, Err(StoreError::Damaged { .. })),
+        "{refused:?}"
+    );
+}
+
+#[test]
 fn another_counters_directory_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     drop(DataDir::open(dir.path(), &owner()).expect("made"));
@@ -110,10 +130,6 @@ fn another_counters_directory_is_refused() {
         },
         ExpectedOwner {
             cluster: Some(1),
-            ..owner()
-        },
-        ExpectedOwner {
-            partitioning: Partitioning::SINGLE,
             ..owner()
         },
     ];
@@ -161,7 +177,7 @@ fn a_counter_adopts_a_single_node_directory_on_request() {
     let options = DiskOptions::default();
     let made = DataDir::open(path, &local()).expect("made");
     let cluster = made.identity().cluster;
-    let mut store = DiskStore::open(made, shape(), options).expect("made");
+    let mut store = DiskStore::open(made, options).expect("made");
     insert(&mut store, "a", &[1, 2, 3]).expect("inserted");
     store.commit().expect("committed");
     drop(store);
@@ -172,11 +188,6 @@ fn a_counter_adopts_a_single_node_directory_on_request() {
     };
     let told = refusal(path, &c1);
     assert!(told.contains("headcount counter --adopt"), "{told}");
-    let other_shape = ExpectedOwner {
-        partitioning: Partitioning::SINGLE,
-        ..adopting("c1")
-    };
-    refusal(path, &other_shape);
 
     // After the adoption it belongs to the counter, with or without `adopt`.
     for expected in [adopting("c1"), adopting("c1"), c1] {
@@ -184,7 +195,7 @@ fn a_counter_adopts_a_single_node_directory_on_request() {
         assert_eq!(data_dir.identity().counter, "c1");
         assert_eq!(data_dir.identity().cluster, cluster);
         assert_eq!(data_dir.identity().created_at_ms, local().now_ms);
-        let store = DiskStore::open(data_dir, shape(), options).expect("opened");
+        let store = DiskStore::open(data_dir, options).expect("opened");
         assert_eq!(count(&store.reader(), "a"), 3);
     }
     let told = refusal(path, &local());
@@ -340,7 +351,6 @@ proptest! {
     fn identities_survive_the_round_trip_and_damage_is_noticed(
         counter in "[a-zé-]{0,20}",
         cluster: u128,
-        partitions in 1_u16..=1024,
         at: prop::sample::Index,
         flip in 1_u8..=255,
     ) {
@@ -349,7 +359,6 @@ proptest! {
             cluster: Some(cluster),
             counter,
             adopt: false,
-            partitioning: Partitioning::new(partitions).expect("valid"),
             now_ms: 3,
         };
         drop(DataDir::open(dir.path(), &expected).expect("made"));

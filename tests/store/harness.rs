@@ -7,29 +7,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use headcount_model::{
-    BatchId, Epoch, ItemHash, Partition, Partitioning, Position, TenantItems, TenantName,
-    TenantRange,
-};
+use headcount_model::{ItemHash, TenantItems, TenantName, TenantRange};
+use headcount_replication::{BatchId, Epoch, Position};
 use headcount_store::data_dir::{DataDir, ExpectedOwner};
 use headcount_store::disk::{DiskOptions, DiskStore};
 use headcount_store::memory::MemoryStore;
 use headcount_store::verify::recount;
-use headcount_store::{Snapshot, Store, StoreError, StoreReader, StoreShape, TenantCounts};
+use headcount_store::{Snapshot, Store, StoreError, StoreReader, TenantCount};
 use tempfile::TempDir;
-
-/// Number of partitions of a store in the tests that take only one shape.
-pub const PARTITIONS: u16 = 3;
-
-pub fn shape() -> StoreShape {
-    shape_of(PARTITIONS)
-}
-
-fn shape_of(partitions: u16) -> StoreShape {
-    StoreShape {
-        partitioning: Partitioning::new(partitions).expect("valid"),
-    }
-}
 
 /// Options with memtables of 28 keys.
 pub fn tiny() -> DiskOptions {
@@ -46,28 +31,17 @@ pub fn owner() -> ExpectedOwner {
         cluster: None,
         counter: "counter-1".to_owned(),
         adopt: false,
-        partitioning: shape().partitioning,
         now_ms: 1_700_000_000_000,
     }
 }
 
 pub fn open_disk(path: &Path) -> Result<DiskStore, StoreError> {
-    open_shaped(path, shape())
-}
-
-fn open_shaped(path: &Path, shape: StoreShape) -> Result<DiskStore, StoreError> {
-    let owner = ExpectedOwner {
-        partitioning: shape.partitioning,
-        ..owner()
-    };
-    DiskStore::open(DataDir::open(path, &owner)?, shape, tiny())
+    DiskStore::open(DataDir::open(path, &owner())?, tiny())
 }
 
 /// Creates and reopens a store under test.
 pub trait Harness {
     type Store: Store;
-    /// The number of partitions within the store.
-    const PARTITIONS: u16;
     /// Creates a store.
     fn make() -> (Self, Self::Store)
     where
@@ -78,14 +52,13 @@ pub trait Harness {
     fn close(&mut self, store: Self::Store) -> Result<Self::Store, Self::Store>;
 }
 
-pub struct InMemory<const N: u16>;
+pub struct InMemory;
 
-impl<const N: u16> Harness for InMemory<N> {
+impl Harness for InMemory {
     type Store = MemoryStore;
-    const PARTITIONS: u16 = N;
 
     fn make() -> (Self, MemoryStore) {
-        (Self, MemoryStore::new(shape_of(N)))
+        (Self, MemoryStore::default())
     }
 
     fn crash(&mut self, store: MemoryStore) -> Result<MemoryStore, MemoryStore> {
@@ -97,46 +70,38 @@ impl<const N: u16> Harness for InMemory<N> {
     }
 }
 
-pub struct OnDisk<const N: u16> {
+pub struct OnDisk {
     dir: TempDir,
 }
 
-impl<const N: u16> Harness for OnDisk<N> {
+impl Harness for OnDisk {
     type Store = DiskStore;
-    const PARTITIONS: u16 = N;
 
     fn make() -> (Self, DiskStore) {
         let dir = tempfile::tempdir().expect("a directory");
-        let store = open_shaped(dir.path(), shape_of(N)).expect("a new store");
+        let store = open_disk(dir.path()).expect("a new store");
         (Self { dir }, store)
     }
 
     fn crash(&mut self, store: DiskStore) -> Result<DiskStore, DiskStore> {
         drop(store);
-        Ok(open_shaped(self.dir.path(), shape_of(N)).expect("it recovers"))
+        Ok(open_disk(self.dir.path()).expect("it recovers"))
     }
 
     fn close(&mut self, store: DiskStore) -> Result<DiskStore, DiskStore> {
         store.close().expect("it closes");
-        Ok(open_shaped(self.dir.path(), shape_of(N)).expect("it opens"))
+        Ok(open_disk(self.dir.path()).expect("it opens"))
     }
 }
 
-/// Creates a test of each of these functions for every store: with one partition, which is the only
-/// shape that the program creates, and with three.
+/// Creates a test of each of these functions for every store.
 macro_rules! for_every_store {
     ($($test:ident),* $(,)?) => {
-        mod memory_store_of_one_partition {
-            $(#[test] fn $test() { super::$test::<$crate::harness::InMemory<1>>(); })*
-        }
-        mod disk_store_of_one_partition {
-            $(#[test] fn $test() { super::$test::<$crate::harness::OnDisk<1>>(); })*
-        }
         mod memory_store {
-            $(#[test] fn $test() { super::$test::<$crate::harness::InMemory<3>>(); })*
+            $(#[test] fn $test() { super::$test::<$crate::harness::InMemory>(); })*
         }
         mod disk_store {
-            $(#[test] fn $test() { super::$test::<$crate::harness::OnDisk<3>>(); })*
+            $(#[test] fn $test() { super::$test::<$crate::harness::OnDisk>(); })*
         }
     };
 }
@@ -146,30 +111,21 @@ pub fn tenant(name: &str) -> TenantName {
     TenantName::new(name).expect("a valid name")
 }
 
-pub fn batch(partition: u16, sequence: u64) -> BatchId {
+/// A batch of one of a few epochs, which are numbered from 0.
+pub fn batch(epoch: u16, sequence: u64) -> BatchId {
     BatchId {
-        partition: Partition(partition),
-        epoch: Epoch(9),
+        epoch: Epoch(9 + u128::from(epoch)),
         sequence,
     }
 }
 
-/// Inserts ids into their partitions and returns how many were new.
+/// Inserts ids and returns how many were new.
 pub fn insert(store: &mut impl Store, name: &str, ids: &[u32]) -> Result<u64, StoreError> {
-    let partitioning = store.reader().committed().partitioning();
-    let mut added = 0;
-    for partition in partitioning.all() {
-        let hashes: Vec<ItemHash> = ids
-            .iter()
-            .map(|id| ItemHash::of_id(&id.to_string()))
-            .filter(|hash| partitioning.of_tenant(name).of(hash) == partition)
-            .collect();
-        added += store.insert(partition, &tenant(name), &hashes)?;
-    }
-    Ok(added)
+    let hashes = ids.iter().map(|id| ItemHash::of_id(&id.to_string()));
+    store.insert(&tenant(name), &Vec::from_iter(hashes))
 }
 
-/// The count of a tenant over all partitions.
+/// The count of a tenant.
 pub fn count(reader: &impl StoreReader, name: &str) -> u64 {
     reader.count(&tenant(name)).expect("read")
 }
@@ -188,7 +144,7 @@ pub fn list(
     };
     let listed = reader.list(&reader.committed(), &range);
     let listed = listed.finish().expect("read").into_iter();
-    let count = |(name, counts): TenantCounts| (name.to_string(), counts.iter().sum());
+    let count = |(name, count): TenantCount| (name.to_string(), count);
     listed.map(count).collect()
 }
 

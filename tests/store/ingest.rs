@@ -3,7 +3,7 @@
 //! Invariant: every test runs against every implementation. Parts that need a disk are skipped for
 //! stores without one.
 
-use headcount_model::{EpochPosition, Partition, Position, Sequences, Verdict};
+use headcount_replication::{EpochPosition, Position, Sequences, Verdict};
 use headcount_store::{Store, StoreError, StoreReader};
 
 use super::harness::{
@@ -135,10 +135,8 @@ fn many_tenants_and_keys_are_ingested_while_commits_go_on<H: Harness>() {
     let (_expected, mut expected) = H::make();
     for reader in [store.reader(), other.reader()] {
         let snapshot = reader.snapshot().expect("a snapshot");
-        let partitioning = snapshot.committed.partitioning();
         for (name, hash) in items(snapshot) {
-            let owner = partitioning.of_tenant(name.as_str()).of(&hash);
-            expected.insert(owner, &name, &[hash]).expect("inserted");
+            expected.insert(&name, &[hash]).expect("inserted");
         }
     }
     expected.commit().expect("committed");
@@ -246,7 +244,7 @@ fn positions_are_merged<H: Harness>() {
         };
         let epoch = batch(0, 1).epoch;
         let reader = store.reader();
-        let part = reader.committed().position().get((Partition(0), epoch));
+        let part = reader.committed().position().get(epoch);
         assert_eq!(part.expect("read").as_ref(), Some(&expected));
         assert_eq!(reader.committed().position().len(), 2);
         assert_eq!(store.judge(batch(0, 4), 0), Verdict::Applied);
@@ -341,11 +339,7 @@ fn readers_look_on_at_whole_cuts<H: Harness>() {
             loop {
                 let is_last = done.load(std::sync::atomic::Ordering::Acquire);
                 let snapshot = reader.snapshot().expect("a snapshot");
-                let ingested = snapshot
-                    .committed
-                    .position()
-                    .live()
-                    .get(Partition(0), batch(0, 1).epoch);
+                let ingested = snapshot.committed.position().live().get(batch(0, 1).epoch);
                 let rounds = ingested.map_or(0, |part| part.sequences.prefix());
                 let known = snapshot.committed.items();
                 let items = items(snapshot);

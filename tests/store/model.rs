@@ -4,7 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headcount_model::{ItemHash, NewBits, Position, TenantItems, Verdict};
+use headcount_model::{ItemHash, NewBits, TenantItems};
+use headcount_replication::{Position, Verdict};
 use headcount_store::verify::recount;
 use headcount_store::{Snapshot, Store, StoreReader};
 use proptest::prelude::*;
@@ -80,7 +81,6 @@ struct Model {
 
 fn check_reader(reader: &impl StoreReader, state: &State) {
     let committed = reader.committed();
-    let partitioning = committed.partitioning();
     assert_eq!(committed.tenants(), state.items.len() as u64);
     assert_eq!(
         committed.items(),
@@ -93,26 +93,18 @@ fn check_reader(reader: &impl StoreReader, state: &State) {
     assert_eq!(committed.complete(), state.complete);
     for number in 0..TENANTS {
         let name = name(number);
-        let mut counts = partitioning.zeros();
-        for id in state.items.get(&name).into_iter().flatten() {
-            let of_tenant = partitioning.of_tenant(&name);
-            let owner = of_tenant.of(&ItemHash::of_id(&id.to_string()));
-            counts[usize::from(owner.0)] += 1;
-        }
+        let count = state.items.get(&name).map_or(0, |ids| ids.len() as u64);
         let found = reader.counts(&committed, &[tenant(&name)]);
-        assert_eq!(found.finish().expect("read"), [counts], "{name}");
+        assert_eq!(found.finish().expect("read"), [count], "{name}");
     }
-    for partition in 0..3 {
+    for epoch in 0..3 {
         for sequence in 1..6 {
-            let verdict = committed
-                .position()
-                .live()
-                .judge(batch(partition, sequence), 0);
-            let is_known = state.batches.contains_key(&(partition, sequence));
+            let verdict = committed.position().live().judge(batch(epoch, sequence), 0);
+            let is_known = state.batches.contains_key(&(epoch, sequence));
             assert_eq!(
                 verdict != Verdict::New,
                 is_known,
-                "batch {partition} {sequence}"
+                "batch {epoch} {sequence}"
             );
         }
     }
@@ -168,8 +160,8 @@ fn insert_one(store: &mut impl Store, model: &mut Model, name: &str, ids: &[u32]
 
 /// Records a batch unless it is known. The model must agree.
 fn record_batch(store: &mut impl Store, model: &mut Model, of: (u16, u64), checksum: u32) {
-    let (partition, sequence) = of;
-    let id = batch(partition, sequence);
+    let (epoch, sequence) = of;
+    let id = batch(epoch, sequence);
     let known = model.staged.batches.contains_key(&of);
     assert_eq!(store.judge(id, checksum) != Verdict::New, known);
     if !known {
@@ -178,39 +170,33 @@ fn record_batch(store: &mut impl Store, model: &mut Model, of: (u16, u64), check
     }
 }
 
-/// Inserts items of several tenants, one partition after the other, and checks for each item
-/// whether it was marked as new.
+/// Inserts items of several tenants, and checks for each item whether it was marked as new.
 fn insert_all(store: &mut impl Store, model: &mut Model, groups: &[(u8, Vec<u32>)]) {
-    let partitioning = store.reader().committed().partitioning();
-    for partition in partitioning.all() {
-        let mut items = Vec::new();
-        let mut expected = Vec::new();
-        for (number, ids) in groups {
-            let name = name(*number);
-            let mut hashes = Vec::new();
-            for id in ids {
-                let hash = ItemHash::of_id(&id.to_string());
-                if partitioning.of_tenant(&name).of(&hash) == partition {
-                    hashes.push(hash);
-                    let known = model.staged.items.entry(name.clone()).or_default();
-                    expected.push(known.insert(*id));
-                }
-            }
-            items.push(TenantItems {
-                tenant: tenant(&name).into(),
-                hashes: hashes.into(),
-            });
+    let mut items = Vec::new();
+    let mut expected = Vec::new();
+    for (number, ids) in groups {
+        let name = name(*number);
+        let mut hashes = Vec::new();
+        for id in ids {
+            let hash = ItemHash::of_id(&id.to_string());
+            hashes.push(hash);
+            let known = model.staged.items.entry(name.clone()).or_default();
+            expected.push(known.insert(*id));
         }
-        let mut marks = NewBits::none_of(expected.len());
-        let added = store.insert_all(partition, &items, Some(&mut marks));
-        let new = expected.iter().filter(|is_new| **is_new).count();
-        assert_eq!(added.expect("inserted"), new as u64);
-        let mut expected_marks = NewBits::none_of(expected.len());
-        for (place, _) in expected.iter().enumerate().filter(|(_, is_new)| **is_new) {
-            expected_marks.mark(place);
-        }
-        assert_eq!(marks, expected_marks, "{groups:?}");
+        items.push(TenantItems {
+            tenant: tenant(&name).into(),
+            hashes: hashes.into(),
+        });
     }
+    let mut marks = NewBits::none_of(expected.len());
+    let added = store.insert_all(&items, Some(&mut marks));
+    let new = expected.iter().filter(|is_new| **is_new).count();
+    assert_eq!(added.expect("inserted"), new as u64);
+    let mut expected_marks = NewBits::none_of(expected.len());
+    for (place, _) in expected.iter().enumerate().filter(|(_, is_new)| **is_new) {
+        expected_marks.mark(place);
+    }
+    assert_eq!(marks, expected_marks, "{groups:?}");
 }
 
 /// A step of an ingest. Steps that need an open ingest are skipped without one.
@@ -234,18 +220,18 @@ fn apply_ingest(store: &mut impl Store, model: &mut Model, step: &Step) {
                 ingesting.entry(name).or_default().extend(ids);
             }
         }
-        Step::FinishIngest(partition, sequence, complete) => {
+        Step::FinishIngest(epoch, sequence, complete) => {
             let Some(ingesting) = model.ingesting.take() else {
                 return;
             };
             let mut position = Position::default();
-            position.record(batch(*partition, *sequence), 0);
+            position.record(batch(*epoch, *sequence), 0);
             store.finish_ingest(&position, *complete).expect("finished");
             for (name, ids) in ingesting {
                 model.staged.items.entry(name).or_default().extend(ids);
             }
             let batches = &mut model.staged.batches;
-            batches.entry((*partition, *sequence)).or_insert(0);
+            batches.entry((*epoch, *sequence)).or_insert(0);
             model.staged.complete |= *complete;
             model.committed = model.staged.clone();
         }
@@ -265,8 +251,8 @@ fn apply<H: Harness>(
     match step {
         Step::Insert(number, ids) => insert_one(&mut store, model, &name(*number), ids),
         Step::InsertAll(groups) => insert_all(&mut store, model, groups),
-        Step::Record(partition, sequence, checksum) => {
-            record_batch(&mut store, model, (*partition, *sequence), *checksum);
+        Step::Record(epoch, sequence, checksum) => {
+            record_batch(&mut store, model, (*epoch, *sequence), *checksum);
         }
         Step::Complete(complete) => {
             store.set_complete(*complete);
@@ -298,8 +284,6 @@ fn apply<H: Harness>(
 
 fn run<H: Harness>(steps: &[Step]) {
     let (mut harness, mut store) = H::make();
-    let partitioning = store.reader().committed().partitioning();
-    assert_eq!(partitioning.count(), H::PARTITIONS);
     let mut model = Model::default();
     for step in steps {
         store = apply(&mut harness, store, &mut model, step);
@@ -332,13 +316,11 @@ proptest! {
 
     #[test]
     fn memory_store_behaves_like_the_model(steps in prop::collection::vec(step(), 1..80)) {
-        run::<InMemory<1>>(&steps);
-        run::<InMemory<3>>(&steps);
+        run::<InMemory>(&steps);
     }
 
     #[test]
     fn disk_store_behaves_like_the_model(steps in prop::collection::vec(step(), 1..120)) {
-        run::<OnDisk<1>>(&steps);
-        run::<OnDisk<3>>(&steps);
+        run::<OnDisk>(&steps);
     }
 }

@@ -6,17 +6,18 @@
 use std::fs;
 use std::path::Path;
 
-use headcount_model::{Generation, ItemHash, KeptGeneration, Partition, Partitioning, Quarter};
+use headcount_model::{ItemHash, Quarter};
+use headcount_replication::{Generation, KeptGeneration};
 use headcount_store::data_dir::{DataDir, ReadOnlyDir};
 use headcount_store::disk::{DiskReader, DiskStore};
 use headcount_store::verify::{Recount, recount};
-use headcount_store::{Store, StoreError, StoreReader, StoreShape};
+use headcount_store::{Store, StoreError, StoreReader};
 
-use super::harness::{batch, count, files, insert, open_disk, owner, shape, tenant, tiny};
+use super::harness::{batch, count, files, insert, open_disk, owner, tenant, tiny};
 
 fn read<T>(dir: &Path, look: impl FnOnce(&DiskReader) -> T) -> Result<T, StoreError> {
     let data_dir = ReadOnlyDir::open(dir)?;
-    Ok(look(&DiskReader::open(&data_dir, shape(), tiny())?))
+    Ok(look(&DiskReader::open(&data_dir, tiny())?))
 }
 
 /// Makes commits of one id each, beginning with `first`.
@@ -156,17 +157,13 @@ fn an_open_store_is_not_read() {
 #[test]
 fn a_sighting_without_its_id_fails_verification() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (mut owner, partitioning) = (owner(), Partitioning::SINGLE);
-    owner.partitioning = partitioning;
-    let opened = DataDir::open(dir.path(), &owner).expect("made");
-    let mut store = DiskStore::open(opened, StoreShape { partitioning }, tiny()).expect("opened");
+    let opened = DataDir::open(dir.path(), &owner()).expect("made");
+    let mut store = DiskStore::open(opened, tiny()).expect("opened");
     let (group, hash) = (tenant("a").sightings(Quarter::LAST), ItemHash::of_id("1"));
-    store
-        .insert(Partition(0), &group, &[hash])
-        .expect("inserted");
+    store.insert(&group, &[hash]).expect("inserted");
     store.commit().expect("committed");
     drop(store);
-    let verified = headcount::node::verify(dir.path(), 1 << 20).expect("read");
+    let verified = headcount_data_dir::repair::verify(dir.path(), 1 << 20).expect("read");
     let found = verified.expect("no file is damaged");
     assert_eq!((found.orphans, found.is_right()), (1, false));
 }

@@ -10,14 +10,15 @@ use headcount_counter::apply;
 use headcount_counter::snapshot::{Part, SnapshotDecoder, SnapshotEncoder};
 use headcount_log::wire::{decode, encode};
 use headcount_model::{
-    Batch, BatchId, Decimal, Entry, Epoch, GroupName, ItemHash, ListOf, MeterQuestion, Order,
-    Partition, Partitioning, TenantItems, TenantName, Version,
+    Decimal, Entry, GroupName, ItemHash, ListOf, MeterQuestion, Order, TenantItems, TenantName,
+    Version,
 };
+use headcount_replication::{Batch, BatchId, Epoch};
 use headcount_store::data_dir::{DataDir, ExpectedOwner};
 use headcount_store::disk::{BackupDir, BackupError, DiskOptions, DiskStore, RestoredDir};
 use headcount_store::usage::Scan;
 use headcount_store::verify::recount;
-use headcount_store::{Store, StoreReader, StoreShape};
+use headcount_store::{Store, StoreReader};
 
 use super::backup::back_up;
 use super::harness::{count, tenant};
@@ -50,14 +51,10 @@ fn open(dir: &Path) -> DiskStore {
         cluster: None,
         counter: "c1".to_owned(),
         adopt: false,
-        partitioning: Partitioning::SINGLE,
         now_ms: 0,
     };
-    let shape = StoreShape {
-        partitioning: Partitioning::SINGLE,
-    };
     let data_dir = DataDir::open(dir, &owner).expect("taken");
-    DiskStore::open(data_dir, shape, DiskOptions::default()).expect("opened")
+    DiskStore::open(data_dir, DiskOptions::default()).expect("opened")
 }
 
 /// The ids of a tenant; those of consecutive rounds overlap.
@@ -67,17 +64,16 @@ fn ids(tenant: u32) -> std::ops::Range<u32> {
 
 fn id(sequence: u64) -> BatchId {
     BatchId {
-        partition: Partition(0),
         epoch: EPOCH,
         sequence,
     }
 }
 
-fn assert_position(position: &headcount_model::Position) {
-    let part = position.get(Partition(0), EPOCH).expect("recorded");
+fn assert_position(position: &headcount_replication::Position) {
+    let part = position.get(EPOCH).expect("recorded");
     assert_eq!(part.sequences.prefix(), u64::from(ROUNDS));
     assert_eq!(part.last_checksum, ROUNDS - 1);
-    let other = position.get(Partition(0), Epoch(7)).expect("recorded");
+    let other = position.get(Epoch(7)).expect("recorded");
     assert!(other.sequences.contains(4) && !other.sequences.contains(3));
     assert_eq!(other.last_checksum, 9);
 }
@@ -100,7 +96,6 @@ fn a_data_dir_opens() {
     assert_eq!(recount(&reader).expect("recounted").differences, vec![]);
     // The store accepts further changes.
     let more = store.insert(
-        Partition(0),
         &tenant("t0"),
         &[ItemHash::of_id("0"), ItemHash::of_id("new")],
     );
@@ -214,7 +209,11 @@ fn list(store: &DiskStore, name: &str) -> Vec<Entry> {
         bytes_max: usize::MAX,
     }));
     let reader = store.reader();
-    let begun = reader.meters(&reader.committed(), &question);
+    let begun = reader.meters(
+        &reader.committed(),
+        &question,
+        std::sync::Arc::new(|| false),
+    );
     begun
         .finish()
         .and_then(Scan::finish)

@@ -3,9 +3,8 @@
 //! Invariant: every test runs against every implementation. Parts that need a disk are skipped for
 //! stores without one.
 
-use headcount_model::{
-    Generation, ItemHash, KeptGeneration, Measure, Partition, Period, Quarter, Shape, Verdict,
-};
+use headcount_model::{ItemHash, Measure, Period, Quarter, UsageKind};
+use headcount_replication::{Generation, KeptGeneration, Verdict};
 use headcount_store::usage::{Scan, UsageOf};
 use headcount_store::verify::recount;
 use headcount_store::{Store, StoreReader};
@@ -27,7 +26,6 @@ for_every_store!(
     an_empty_commit_changes_nothing,
     one_commit_may_be_far_larger_than_the_table,
     readers_and_writer_work_at_once,
-    a_hash_of_another_partition_is_counted_where_it_belongs,
     the_tenants_with_most_new_items_are_named,
     sightings_are_in_usage_and_in_nothing_else,
 );
@@ -56,9 +54,7 @@ fn sightings_are_in_usage_and_in_nothing_else<H: Harness>() {
     ] {
         insert(&mut store, name, &Vec::from_iter(ids.clone())).expect("inserted");
         let group = tenant(name).sightings(quarter(time));
-        store
-            .insert(Partition(0), &group, &hashes(ids))
-            .expect("inserted");
+        store.insert(&group, &hashes(ids)).expect("inserted");
         store.commit().expect("committed");
     }
     assert_eq!(store.reader().growth(9).new, 55);
@@ -75,7 +71,7 @@ fn sightings_are_in_usage_and_in_nothing_else<H: Harness>() {
         begun.finish().and_then(Scan::finish).expect("read")
     };
     let usage = |measure| {
-        let each = shaped(measure, Shape::Plain);
+        let each = shaped(measure, UsageKind::Plain);
         Vec::from_iter(
             each.iter()
                 .map(|usage| (usage.total, usage.buckets[0], usage.buckets[1])),
@@ -86,9 +82,9 @@ fn sightings_are_in_usage_and_in_nothing_else<H: Harness>() {
         [(50, 30, 30), (5, 0, 5), (0, 0, 0)]
     );
     assert_eq!(usage(Measure::New), [(49, 29, 20), (5, 0, 5), (0, 0, 0)]);
-    let window = Shape::Rolling(2.try_into().expect("positive"));
+    let window = UsageKind::Rolling(2.try_into().expect("positive"));
     assert_eq!(shaped(Measure::Distinct, window)[0].buckets, [50]);
-    let cohorts = shaped(Measure::Distinct, Shape::Cohorts);
+    let cohorts = shaped(Measure::Distinct, UsageKind::Cohorts);
     assert_eq!(cohorts[0].buckets, [29, 9, 20]);
     assert_eq!(count(&reader, "a"), 50);
     assert_eq!(list(&reader, "", None, 2).len(), 2);
@@ -267,8 +263,8 @@ fn a_look_up_is_of_the_commit_that_it_was_begun_in<H: Harness>() {
         insert(&mut store, "b", &[id + 1, id + 2]).expect("inserted");
         store.commit().expect("committed");
         let known = known.finish().expect("read");
-        assert_eq!(known[0].iter().sum::<u64>(), u64::from(id));
-        assert_eq!(known[1].iter().sum::<u64>(), u64::from(id.min(1) + id));
+        assert_eq!(known[0], u64::from(id));
+        assert_eq!(known[1], u64::from(id.min(1) + id));
         for (looked_up, look_up) in begun {
             let is_in = look_up.finish().expect("read");
             assert_eq!(is_in, looked_up < id, "{looked_up} at {id}");
@@ -323,12 +319,7 @@ fn staged_changes_go_with_a_close<H: Harness>() {
 fn an_empty_commit_changes_nothing<H: Harness>() {
     let (_harness, mut store) = H::make();
     store.commit().expect("committed");
-    assert_eq!(
-        store
-            .insert(Partition(0), &tenant("a"), &[])
-            .expect("inserted"),
-        0
-    );
+    assert_eq!(store.insert(&tenant("a"), &[]).expect("inserted"), 0);
     store.commit().expect("committed");
     assert_eq!(store.reader().committed().tenants(), 0);
 }
@@ -389,21 +380,4 @@ fn readers_and_writer_work_at_once<H: Harness>() {
         done.store(true, std::sync::atomic::Ordering::Release);
         assert_eq!(watcher.join().expect("no assertion failed"), 600);
     });
-}
-
-fn a_hash_of_another_partition_is_counted_where_it_belongs<H: Harness>() {
-    let (mut harness, mut store) = H::make();
-    let hashes: Vec<ItemHash> = (0..30).map(|id| ItemHash::of_id(&id.to_string())).collect();
-    assert_eq!(
-        store
-            .insert(Partition(0), &tenant("a"), &hashes)
-            .expect("inserted"),
-        30
-    );
-    store.commit().expect("committed");
-    let store = match harness.crash(store) {
-        Ok(store) | Err(store) => store,
-    };
-    assert_eq!(count(&store.reader(), "a"), 30);
-    assert_eq!(recount(&store.reader()).expect("recounted").differences, []);
 }

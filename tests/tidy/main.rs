@@ -33,7 +33,7 @@ const LOCKS: [&str; 3] = ["DataDir::open", "DirLock::take", "DiskStore::open("];
 const STARTS: [&str; 2] = ["process::Command", "headcount_testkit"];
 
 /// Concrete logs and stores, and the parts of a counter. Where they are not defined, only the
-/// composition root names them; other product code uses the contracts.
+/// composition root, `data-dir` and `backup` name them; other product code uses the contracts.
 const CONCRETE: [&str; 6] = [
     "headcount_log::local",
     "headcount_store::disk",
@@ -48,12 +48,12 @@ const CONCRETE: [&str; 6] = [
 const PROGRAM: [(&str, &str); 3] = [
     (
         "cli",
-        "cli config node telemetry auth books calendar client import keys loadgen model net \
-         rpc rpc_client store units",
+        "cli config node telemetry auth books calendar client expire import keys loadgen model \
+         replication net rpc rpc_client service store units backup data",
     ),
     (
         "config",
-        "config telemetry auth client coordinator http keys log model net units",
+        "config telemetry auth client coordinator http keys log model net replication units",
     ),
     ("telemetry", "telemetry"),
 ];
@@ -122,10 +122,11 @@ fn machine_directory(line: &str) -> Option<&str> {
 
 /// What `line` of product code names beyond a border.
 fn beyond_border(path: &str, line: &str) -> Vec<String> {
-    // Tests and the composition root may name all, and names in strings are not uses.
-    let mut free =
-        "src/program.rs src/main.rs src/lib.rs src/node/ test fuzz benchmarks/compare/src/"
-            .split(' ');
+    // Tests, the composition root and the crates for its files may name all, and names in strings
+    // are not uses.
+    let mut free = "src/program.rs src/main.rs src/lib.rs src/node/ crates/data-dir/ \
+                    crates/backup/ test fuzz benchmarks/compare/src/"
+        .split(' ');
     if !path.contains("src/") || free.any(|part| path.contains(part)) {
         return Vec::new();
     }
@@ -241,12 +242,15 @@ fn crates_know_what_the_architecture_says() {
     assert_eq!(told, found);
 }
 
-/// Each row of the first two tables in docs/operating/security.md ends with the test that holds it
+/// Each row of the threat model in docs/operating/security.md ends with the test that holds it
 /// true.
 #[test]
 fn each_line_of_the_threat_model_names_a_test() {
     let files = files();
-    let (tables, limits) = files["docs/operating/security.md"]
+    let (_, model) = files["docs/operating/security.md"]
+        .split_once("\n## Who is trusted with what\n")
+        .expect("the threat model");
+    let (tables, limits) = model
         .split_once("## How nodes know each other")
         .expect("two parts");
     let rows = tables
@@ -301,7 +305,7 @@ fn each_schedule_names_tests_and_mutants() {
             assert!(files.contains_key(&patch), "there is no {patch}");
         }
     }
-    assert_eq!(count, 38);
+    assert_eq!(count, 40);
 }
 
 /// `cargo xtask mutants --only-check` runs this test.
@@ -340,7 +344,11 @@ fn each_rule_refuses_something() {
         ("a.md", &machine[0], 1),
         ("a.md", &machine[1], 0),
         ("src/cli/a.rs", "//! A.\nuse headcount_http::serve;\n", 1),
-        ("src/cli/a.rs", "//! A.\nuse headcount_model::Batch;\n", 0),
+        (
+            "src/cli/a.rs",
+            "//! A.\nuse headcount_replication::Batch;\n",
+            0,
+        ),
         (
             "src/config/a.rs",
             "//! A.\nuse headcount_store::disk::DiskStore;\n",

@@ -4,8 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::workspace::{Workspace, output};
-
 /// The house rules apply to every file.
 const ALWAYS: &str = "tidy";
 
@@ -13,7 +11,7 @@ const ALWAYS: &str = "tidy";
 const RUST: &str = "build unit corpus integration fmt clippy doc doc-tests";
 
 /// Patterns of paths, and their stages. A pattern is a prefix, or after `*` a suffix.
-const RULES: [(&str, &str); 38] = [
+const RULES: [(&str, &str); 39] = [
     ("*.rs *Cargo.toml *Cargo.lock .cargo/ rust-toolchain", RUST),
     ("clippy.toml rustfmt.toml", "fmt clippy"),
     ("*Cargo.toml *Cargo.lock deny.toml", "deny packages"),
@@ -42,13 +40,18 @@ const RULES: [(&str, &str); 38] = [
     ),
     ("crates/http/assets/ xtask/web/", "web browser browser-rest"),
     (
-        "crates/model/ crates/parse/ crates/calendar/",
+        "crates/model/ crates/replication/ crates/parse/ crates/calendar/",
         "clients simulator instructions fuzz",
     ),
-    ("crates/import/", "unit plain-import fuzz"),
-    ("crates/books/", "clients fuzz"),
     (
-        "src/ crates/net/ crates/runtime/ crates/telemetry/ testing/testkit/ testing/checker/",
+        "crates/data-dir/ crates/backup/",
+        "storage stress cluster-all",
+    ),
+    ("crates/import/", "unit plain-import fuzz"),
+    ("crates/books/ crates/service-client/", "clients fuzz"),
+    (
+        "src/ crates/expire/ crates/service-client/ crates/net/ crates/runtime/ crates/telemetry/ \
+         testing/testkit/ testing/checker/",
         "storage stress cluster-all",
     ),
     (
@@ -63,10 +66,7 @@ const RULES: [(&str, &str); 38] = [
     // Tests run the commands of the manual and of the examples.
     ("*.md examples/", "unit integration clients"),
     ("docs/cluster/proxies.md", "browser-rest"),
-    (
-        "docs/operating/ docs/cluster/ docs/appendix/",
-        "storage cluster-all",
-    ),
+    ("docs/operating/ docs/cluster/", "storage cluster-all"),
     (
         "docs/guides/retention.md docs/cluster/rabbitmq.md docs/cluster/three-machines.md",
         "cluster-long",
@@ -107,7 +107,7 @@ const RULES: [(&str, &str); 38] = [
     ),
     ("xtask/src/dist.rs", "packages"),
     ("benchmarks/usage/stalls", "integration"),
-    ("xtask/ docs/performance/ docs/reports/", "unit"),
+    ("xtask/ docs/performance/ benchmarks/results.json", "unit"),
 ];
 
 fn matches(pattern: &str, path: &str) -> bool {
@@ -129,28 +129,11 @@ pub fn stages<'a>(paths: impl IntoIterator<Item = &'a str>) -> BTreeSet<&'static
     paths.into_iter().flat_map(stages_of).collect()
 }
 
-/// The paths that differ from the last common commit with `base`, with those that git does not
-/// track yet. A renamed file has both its paths. Without a `base`, the upstream branch is taken, or
-/// else `HEAD`.
-///
-/// # Errors
-/// Git does not know `base`.
-pub fn paths(workspace: &Workspace, base: Option<&str>) -> Result<Vec<String>, String> {
-    const SCRIPT: &str = r#"base=${0:-$(git rev-parse '@{upstream}' 2>/dev/null || echo HEAD)}
-        common=$(git merge-base -- "$base" HEAD)
-        git diff -z --name-only --no-renames "$common" --
-        git ls-files -z --others --exclude-standard"#;
-    let base = base.unwrap_or_default();
-    let listed = output(workspace.shell(SCRIPT).arg(base)).ok_or_else(|| {
-        format!("git has no commit {base:?}; name the last tested one, as in --changed=HEAD~1")
-    })?;
-    Ok(listed.split_terminator('\0').map(str::to_owned).collect())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::workspace::{BUILD_LIMIT, run};
+    use crate::workspace::{Workspace, output};
 
     fn selected(path: &str) -> String {
         Vec::from_iter(stages([path])).join(" ")
@@ -169,6 +152,7 @@ mod tests {
         assert!(store.is_superset(&["unit", "clippy", "races", "risks", "upgrade"].into()));
         assert!(!store.contains("litellm") && !store.contains("semver"));
         assert!(stages(["docs/operating/backup.md"]).contains("cluster-all"));
+        assert!(stages(["docs/cluster/restoring.md"]).contains("cluster-all"));
         assert!(stages(["tests/it/node.mjs"]).contains("integration"));
         assert!(stages([]).is_empty());
     }
@@ -207,12 +191,14 @@ mod tests {
             git branch base; touch committed; commit
             echo b > edited; git mv old renamed; touch ignored 'new é'";
         run(&mut workspace.shell(script), BUILD_LIMIT).expect("a repository");
-        let changed = paths(&workspace, Some("base")).expect("paths");
+        let changed = workspace.changed_paths(Some("base")).expect("paths");
         assert_eq!(changed, ["committed", "edited", "old", "renamed", "new é"]);
-        assert_eq!(paths(&workspace, None).expect("paths"), changed[1..]);
+        assert_eq!(workspace.changed_paths(None).expect("paths"), changed[1..]);
         run(&mut workspace.shell("git branch -qu base"), BUILD_LIMIT).expect("an upstream");
-        assert_eq!(paths(&workspace, None).expect("paths"), changed);
-        let unknown = paths(&workspace, Some("nonesuch")).expect_err("no commit");
+        assert_eq!(workspace.changed_paths(None).expect("paths"), changed);
+        let unknown = workspace
+            .changed_paths(Some("nonesuch"))
+            .expect_err("no commit");
         assert!(unknown.contains("--changed=HEAD~1"), "{unknown}");
     }
 }

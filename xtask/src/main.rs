@@ -108,7 +108,7 @@ fn main() -> ExitCode {
         Task::Macos { options } => macos::run(&workspace, &options),
         Task::Scale => scale(&workspace),
         Task::Mutants(options) => mutants::run(&workspace, &options),
-        Task::Checklist => publish_checklist(&workspace),
+        Task::Checklist => report_checklist(&workspace),
         Task::Torture(options) => torture::run(&workspace, &options),
         Task::Procedures(options) => procedures::run(&workspace, &options),
         Task::Bench(options) => bench::run(&workspace, &options),
@@ -122,9 +122,9 @@ fn main() -> ExitCode {
     }
 }
 
-fn publish_checklist(workspace: &Workspace) -> Result<(), String> {
+fn report_checklist(workspace: &Workspace) -> Result<(), String> {
     let how = stages::How::default();
-    checklist::publish(workspace, &stages::all(&how), &mutants::all(workspace)?)
+    checklist::report(workspace, &stages::all(&how), &mutants::all(workspace)?)
 }
 
 /// Builds the simulator and runs it. Its directory has the compiler's flags that it needs.

@@ -4,7 +4,6 @@
 //! Invariant: the report has every procedure of the list, with what became of it.
 
 use std::fmt::Write as _;
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -17,9 +16,6 @@ use crate::{releases, tools};
 /// Timeout of one procedure, with the build of the first.
 const LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// Where the report is written.
-const REPORT: &str = "docs/reports/procedures.md";
-
 /// Each procedure: its section in `docs`, what is done, and the test that does it.
 const PROCEDURES: [(&str, &str, &str); 14] = [
     (
@@ -28,17 +24,17 @@ const PROCEDURES: [(&str, &str, &str); 14] = [
         "operations::rolling::a_rolling_restart_behind_a_balancer_fails_no_request",
     ),
     (
-        "operating/secrets.md#secrets-and-tls",
+        "operating/security.md#the-clusters-secret",
         "change the cluster's secret and the broker's password",
         "operations::procedures::the_secret_and_the_password_change_while_clients_post",
     ),
     (
-        "operating/backup.md#back-up",
+        "cluster/restoring.md#back-up-a-cluster",
         "back up a counter, and restore a whole cluster on an empty broker",
         "operations::procedures::a_cluster_is_backed_up_and_restored_from_nothing",
     ),
     (
-        "operating/backup.md#restore-a-cluster",
+        "cluster/restoring.md#restore-a-cluster",
         "restore it beside a broker that kept its data",
         "operations::procedures::a_restored_counter_continues_with_a_broker_that_kept_its_data",
     ),
@@ -53,7 +49,7 @@ const PROCEDURES: [(&str, &str, &str); 14] = [
         "recovery::restore::a_replaced_broker_is_not_taken_for_the_old_one",
     ),
     (
-        "operating/backup.md#from-serve-to-a-cluster",
+        "cluster/restoring.md#from-serve-to-a-cluster",
         "turn a service into a cluster",
         "operations::operator::a_single_node_directory_joins_a_cluster_with_every_count",
     ),
@@ -111,7 +107,7 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     tools::prepare(workspace, &needed, options.install)?;
     let release = releases::build_oldest_rolling(workspace)?;
     // The procedures run the manual's commands, so an edit of the manual is a change.
-    let commit = workspace.commit_ignoring(|path| path.starts_with("docs/reports/"));
+    let commit = workspace.commit_ignoring(|_| false);
     let mut rows = String::new();
     let mut failed = Vec::new();
     for (section, what, test) in PROCEDURES {
@@ -126,12 +122,10 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
         // Writing to a `String` can't fail.
         let _ = writeln!(
             rows,
-            "| [{what}](../{section}) | {outcome} | {seconds} s | `{test}` |"
+            "| [{what}](../../docs/{section}) | {outcome} | {seconds} s | `{test}` |"
         );
     }
-    let report = report(&commit, &rows);
-    let written = fs::write(workspace.root.join(REPORT), report);
-    written.map_err(|why| format!("can't write {REPORT}: {why}"))?;
+    workspace.write_report("procedures.md", &report(&commit, &rows))?;
     if failed.is_empty() {
         Ok(())
     } else {
@@ -158,13 +152,15 @@ fn report(commit: &str, rows: &str) -> String {
         "# Procedures\n\n`cargo xtask procedures` follows the procedures of \
          the manual on a real cluster\naround RabbitMQ. Commands and \
          configurations are taken from the text where it has them. Each procedure checks\nthat no \
-         item is lost or doubled. Upgrades have [their own report](upgrade.md).\n\nCommit \
-         {commit}.\n\n| procedure | | time | test |\n|---|---|---|---|\n{rows}"
+         item is lost or doubled.\n\nCommit {commit}.\n\n\
+         | procedure | | time | test |\n|---|---|---|---|\n{rows}"
     )
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
@@ -174,7 +170,7 @@ mod tests {
         for (section, _, test) in PROCEDURES {
             let (page, anchor) = section.split_once('#').expect("an anchor");
             let page = read(format!("docs/{page}")).to_lowercase();
-            let page = page.replace('`', "").replace(' ', "-");
+            let page = page.replace(['`', '\''], "").replace(' ', "-");
             assert!(page.contains(&format!("#-{anchor}\n")), "{section}");
             let (module, name) = test.rsplit_once("::").expect("a module");
             let module = read(format!("tests/cluster/{}.rs", module.replace("::", "/")));

@@ -67,23 +67,52 @@ fn cargo_about() -> Tool {
     }
 }
 
-/// The packages of npm that check the dashboard and the client, as their lock file pins them.
-fn web() -> Tool {
+/// Adds Node.js and npm to a tool. Unless the system's are new enough, they come from conda-forge
+/// or, without micromamba, from their makers. Debian's are too old.
+fn with_node(tool: Tool) -> Tool {
+    const VERSION: &str = "26.10.0";
+    const PROBE: &str =
+        "node -e 'process.exit(+(parseInt(process.versions.node) < 26))' && npm --version";
+    let conda = conda_install("node", &format!("nodejs={VERSION}"));
     Tool {
-        // Debian's npm conflicts with a Node.js from elsewhere, which brings its own.
         install: format!(
-            "command -v npm || {APT} install --yes --no-install-recommends npm\n\
-             mkdir -p \"$TOOLS/web\" && cp xtask/web/package*.json \"$TOOLS/web\"\n\
-             (cd \"$TOOLS/web\" && npm ci --include=dev --ignore-scripts --no-audit --no-fund)\n"
+            r#"if ! ({PROBE}); then
+            rm -rf "$TOOLS/node" && mkdir -p "$TOOLS/bin"
+            if command -v micromamba; then
+            {conda}else
+            command -v apt-get && {APT} update &&
+                {APT} install --yes --no-install-recommends ca-certificates curl libatomic1
+            system=$(uname -sm | tr 'A-Z ' a-z- | sed 's/x86_64/x64/; s/aarch64/arm64/')
+            mkdir "$TOOLS/node"
+            curl -fsSL "https://nodejs.org/dist/v{VERSION}/node-v{VERSION}-$system.tar.gz" |
+                tar -xzf - --strip-components=1 -C "$TOOLS/node"
+            fi
+            ln -sf ../node/bin/node ../node/bin/npm "$TOOLS/bin" && hash -r
+            fi
+            {}"#,
+            tool.install
         ),
-        ..apt(
-            "web",
-            "nodejs",
-            r#"cmp xtask/web/package-lock.json "$TOOLS/web/package-lock.json"
-            "$TOOLS/web/node_modules/.bin/eslint" --version
-            "$TOOLS/web/node_modules/.bin/tsc" --version"#,
-        )
+        probe: format!("{PROBE} || exit\n{}", tool.probe),
+        ..tool
     }
+}
+
+/// The packages of npm that the lock file in `directory` pins.
+fn npm(name: &'static str, directory: &str) -> Tool {
+    // The mark is written last, so an installation that was interrupted is repeated.
+    with_node(Tool {
+        name,
+        packages: "",
+        install: format!(
+            "mkdir -p \"$TOOLS/{name}\" && cp {directory}/package*.json \"$TOOLS/{name}\"\n\
+             (cd \"$TOOLS/{name}\"\n\
+             npm ci --include=dev --ignore-scripts --no-audit --no-fund\n\
+             cp package-lock.json node_modules/.installed)\n"
+        ),
+        probe: format!(
+            "cmp {directory}/package-lock.json \"$TOOLS/{name}/node_modules/.installed\""
+        ),
+    })
 }
 
 /// A program of PyPI, in a virtual environment of its own.
@@ -142,15 +171,6 @@ fn clients() -> Tool {
             tool.probe
         ),
         ..tool
-    }
-}
-
-/// Other releases of Node.js, Cloudflare's workerd and Next.js, for the TypeScript client.
-fn runtimes() -> Tool {
-    const SCRIPT: &str = r#"sh clients/runtimes/install.sh "$TOOLS/runtimes""#;
-    Tool {
-        install: format!("{SCRIPT}\n"),
-        ..apt("runtimes", "", &format!("{SCRIPT} --check"))
     }
 }
 
@@ -297,13 +317,13 @@ fn of_the_system() -> Vec<Tool> {
              command -v epmd",
         ),
         rabbitmq_4(),
-        apt(
+        with_node(apt(
             "http-clients",
-            "python3 python3-requests nodejs curl wget nginx-light openssl git bsdutils jq",
-            "python3 -c 'import requests' && node --version && curl --version && wget --version && \
+            "python3 python3-requests curl wget nginx-light openssl git bsdutils jq",
+            "python3 -c 'import requests' && curl --version && wget --version && \
              test -x /usr/sbin/nginx && openssl version && git --version && script --version && \
              jq --version",
-        ),
+        )),
         apt(
             "promtool",
             "prometheus",
@@ -331,7 +351,7 @@ fn of_the_system() -> Vec<Tool> {
             "ls /usr/lib/postgresql/*/bin/pgbench",
         ),
         apt("dpkg-dev", "dpkg-dev", "dpkg-shlibdeps --version"),
-        apt("npm", "npm", "npm --version"),
+        with_node(apt("npm", "", "")),
     ]
 }
 
@@ -343,9 +363,9 @@ fn pinned() -> Vec<Tool> {
         cargo_about(),
         cargo("cargo-deb", "3.8.0"),
         python("maturin", "1.17.1", "maturin"),
-        web(),
+        npm("web", "xtask/web"),
         clients(),
-        runtimes(),
+        npm("runtimes", "clients/runtimes"),
         requirements("generators", "clients/generated"),
         requirements("litellm", "testing/litellm"),
         conda_or(cargo("cargo-deny", "0.19.0"), "0.19.0"),

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::env;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -13,8 +14,6 @@ use std::time::Duration;
 
 use headcount_testkit::{process, reaper};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-
-use crate::changed;
 
 /// Timeout of a build: everything, optimized, on two busy cores.
 pub const BUILD_LIMIT: Duration = Duration::from_secs(60 * 60);
@@ -87,6 +86,24 @@ impl Workspace {
         Some(listed.split_terminator('\0').map(str::to_owned).collect())
     }
 
+    /// The paths that differ from the last common commit with `base`, with those that git does
+    /// not track yet. A renamed file has both its paths. Without a `base`, the upstream branch is
+    /// taken, or else `HEAD`.
+    ///
+    /// # Errors
+    /// Git does not know `base`.
+    pub fn changed_paths(&self, base: Option<&str>) -> Result<Vec<String>, String> {
+        const SCRIPT: &str = r#"base=${0:-$(git rev-parse '@{upstream}' 2>/dev/null || echo HEAD)}
+            common=$(git merge-base -- "$base" HEAD)
+            git diff -z --name-only --no-renames "$common" --
+            git ls-files -z --others --exclude-standard"#;
+        let base = base.unwrap_or_default();
+        let listed = output(self.shell(SCRIPT).arg(base)).ok_or_else(|| {
+            format!("git has no commit {base:?}; name the last tested one, as in --changed=HEAD~1")
+        })?;
+        Ok(listed.split_terminator('\0').map(str::to_owned).collect())
+    }
+
     /// The commit, and whether anything but the docs differs from it.
     pub fn commit(&self) -> String {
         self.commit_ignoring(is_doc)
@@ -95,19 +112,35 @@ impl Workspace {
     /// The commit, and whether any file differs from it whose path `is_ignored` rejects.
     pub fn commit_ignoring(&self, is_ignored: fn(&str) -> bool) -> String {
         let head = output(&mut self.shell("git rev-parse --short=8 HEAD")).unwrap_or_default();
-        let changed = changed::paths(self, Some("HEAD"));
+        let changed = self.changed_paths(Some("HEAD"));
         if changed.is_ok_and(|paths| paths.iter().all(|path| is_ignored(path))) {
             head.trim().to_owned()
         } else {
             format!("{}, changed", head.trim())
         }
     }
+
+    /// Writes a report to `reports` in the build directory, and prints its path.
+    ///
+    /// # Errors
+    /// The file can't be written.
+    pub fn write_report(&self, name: &str, text: &str) -> Result<(), String> {
+        let directory = self.target.join("reports");
+        let path = directory.join(name);
+        let written = fs::create_dir_all(directory).and_then(|()| fs::write(&path, text));
+        written.map_err(|why| format!("can't write {}: {why}", path.display()))?;
+        eprintln!("xtask: wrote {}", path.display());
+        Ok(())
+    }
 }
 
-/// Whether a file is Markdown or below `docs/`. The reports are docs too, so publishing a result
-/// keeps that result valid.
+/// The measurements that the manual's figures come from.
+pub const PUBLISHED_RESULTS: &str = "benchmarks/results.json";
+
+/// Whether a file is Markdown or below `docs/`. The published results count too, so that publishing
+/// a run keeps that run valid.
 pub fn is_doc(path: &str) -> bool {
-    path.starts_with("docs/") || path.ends_with(".md")
+    path.starts_with("docs/") || path.ends_with(".md") || path == PUBLISHED_RESULTS
 }
 
 /// Returns what is set once this process is told to stop.

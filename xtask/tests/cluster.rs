@@ -26,7 +26,7 @@ fn the_curls_of_the_readme_work_against_cargo_xtask_cluster() {
     wait::until_blocking("the invitation to try the cluster", || {
         assert_eq!(cluster.ended(), None);
         let output = cluster.output();
-        output.contains("Try:").then_some(()).ok_or(output)
+        output.contains("Try:").ok_or(output)
     });
     readme::assert_answers(&format!("http://{address}"), false);
     cluster.signal(Signal::INT);

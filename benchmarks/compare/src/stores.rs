@@ -11,15 +11,13 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, Result};
 use fjall::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode};
-use headcount_model::{BatchId, Epoch, Partition, Partitioning, TenantRange};
+use headcount_model::TenantRange;
+use headcount_replication::{BatchId, Epoch};
 use headcount_store::data_dir::{DataDir, ExpectedOwner, LOCAL_COUNTER};
 use headcount_store::disk::{DiskOptions, DiskReader, DiskStore};
-use headcount_store::{KEY_BYTES, Key, Store, StoreReader, StoreShape, TenantNumber};
+use headcount_store::{KEY_BYTES, Key, Store, StoreReader, TenantNumber};
 
 use crate::workload::{Batch, tenant_number};
-
-/// The only partition of an engine run.
-const PARTITION: Partition = Partition(0);
 
 /// Tenants in each page of the final check.
 const CHECK_PAGE_TENANTS: usize = 10_000;
@@ -69,20 +67,15 @@ impl Headcount {
             cluster: None,
             counter: LOCAL_COUNTER.into(),
             adopt: false,
-            partitioning: Partitioning::SINGLE,
             now_ms: since_epoch.as_millis() as u64,
-        };
-        let shape = StoreShape {
-            partitioning: Partitioning::SINGLE,
         };
         let options = DiskOptions {
             memory_bytes_max: memory_bytes,
             ..DiskOptions::default()
         };
         Ok(Self {
-            store: DiskStore::open(DataDir::open(dir, &owner)?, shape, options)?,
+            store: DiskStore::open(DataDir::open(dir, &owner)?, options)?,
             id: BatchId {
-                partition: PARTITION,
                 epoch: Epoch(since_epoch.as_nanos()),
                 sequence: 0,
             },
@@ -94,14 +87,7 @@ impl Headcount {
         for number in 1..=u128::from(epochs) {
             // An odd factor scatters them like random ones.
             let epoch = Epoch(number.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835));
-            self.store.record(
-                BatchId {
-                    epoch,
-                    sequence: 1,
-                    ..self.id
-                },
-                0,
-            );
+            self.store.record(BatchId { epoch, sequence: 1 }, 0);
             if number % 1_000 == 0 {
                 self.store.commit()?;
             }
@@ -114,7 +100,7 @@ impl Headcount {
 impl Contender for Headcount {
     fn apply(&mut self, batch: &Batch) -> Result<u64> {
         self.id.sequence += 1;
-        let new = self.store.insert_all(PARTITION, &batch.items, None)?;
+        let new = self.store.insert_all(&batch.items, None)?;
         self.store.record(self.id, self.id.sequence as u32);
         Ok(new)
     }
@@ -149,10 +135,10 @@ impl Contender for Headcount {
                 return Ok(all);
             };
             range.after = Some(last.as_str().to_owned());
-            for (name, counts) in page {
+            for (name, listed) in page {
                 let number = tenant_number(&name).context("a tenant that was never there")?;
                 let count = all.get_mut(number as usize).context("a tenant too many")?;
-                *count += counts.iter().sum::<u64>();
+                *count += listed;
             }
         }
     }

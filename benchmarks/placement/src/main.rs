@@ -8,7 +8,8 @@
 
 use std::collections::BTreeSet;
 
-use headcount_model::{CounterName, Partitioning, Placement};
+use headcount_model::Partitioning;
+use headcount_replication::{CounterName, Placement};
 
 /// The partitions of each cluster.
 const PARTITIONS: u16 = 256;

@@ -1,5 +1,4 @@
-// Lets the `fetch` of Node.js try all addresses of a name. Release 18 tries only the first, and later ones stay with
-// one that accepts and then hangs.
+// Lets the `fetch` of Node.js try all addresses of a name. By itself, it stays with one that accepts and then hangs.
 //
 // Invariant: no setting of the process changes, and every request passes through the program's dispatcher.
 
@@ -7,15 +6,13 @@
 import dns from "dns";
 import net from "net";
 
-/** How long an address may take to connect. The 250 ms of Node.js 20 would skip a distant service. */
+/** How long an address may take to connect. The 500 ms of Node.js would skip a distant service. */
 const PROBE_TIMEOUT_MS = 1000;
 /** How many addresses are probed for one route. */
 const PROBES_MAX = 8;
 const LOOKUP_TIMEOUT_MS = 1000;
 /** How long a route is used before the name is resolved again. */
 const ROUTE_AGE_MAX_MS = 30_000;
-const NODE_TRIES_ALL_SINCE = 20;
-const UNDICI_DISPATCHER_2_SINCE = 8;
 const IS_ADDRESS = /^[\d.]+$|^\[/;
 
 /** The documented interface of undici, which implements `fetch` in Node.js. */
@@ -49,7 +46,7 @@ export class Addresses {
   }
 
   async route(): Promise<Route> {
-    const needsChoice = this.#failure === "hang" || this.#route !== BY_NAME || release("node") < NODE_TRIES_ALL_SINCE;
+    const needsChoice = this.#failure === "hang" || this.#route !== BY_NAME;
     if (!needsChoice || IS_ADDRESS.test(this.#url.hostname) || !isDirect()) return BY_NAME;
     if (performance.now() < this.#expiresAt) return this.#route;
     return (this.#choosing ??= this.#choose().then((route) => {
@@ -74,13 +71,12 @@ export class Addresses {
     const choices = found.length;
     if (choices < 2) return BY_NAME;
     // Sorted, because a name server may rotate them.
-    const sorted = [...found].sort();
+    const sorted = found.toSorted();
     const start = sorted.indexOf(this.#route.address ?? found[0] ?? "") + Number(this.#failure === "hang");
     const port = Number(this.#url.port || (this.#url.protocol === "https:" ? 443 : 80));
     for (const address of [...sorted.slice(start), ...sorted.slice(0, start)].slice(0, PROBES_MAX)) {
       if (!(await accepts(address, port).catch(() => false))) continue;
-      const isNameEnough = address === found[0] && !this.#failure && !this.#route.options;
-      return { choices, address, options: isNameEnough ? undefined : { dispatcher: pinned(this.#url, address) } };
+      return { choices, address, options: { dispatcher: pinned(this.#url, address) } };
     }
     // Not `BY_NAME` itself, so that any failure repeats the choice.
     return { choices: 1 };
@@ -135,20 +131,14 @@ function accepts(host: string, port: number): Promise<boolean> {
   });
 }
 
-/** NaN in other runtimes. */
-function release(part: "node" | "undici"): number {
-  return parseInt(globalThis.process?.versions?.[part] ?? "");
-}
-
 /** Node.js does not export `getGlobalDispatcher`. All copies of undici share the dispatcher through this symbol. */
 function globalDispatcher(): Dispatcher | undefined {
   // The first use of this class loads `fetch`, which makes the dispatcher.
   Reflect.get(globalThis, "Headers");
-  const version = release("undici") >= UNDICI_DISPATCHER_2_SINCE ? "2" : "1";
-  return Reflect.get(globalThis, Symbol.for(`undici.globalDispatcher.${version}`)) as Dispatcher | undefined;
+  return Reflect.get(globalThis, Symbol.for("undici.globalDispatcher.2")) as Dispatcher | undefined;
 }
 
 /** Whether `fetch` connects to the service itself. A proxy or a mock needs the name. */
 function isDirect(): boolean {
-  return !Number.isNaN(release("node")) && globalDispatcher()?.constructor.name === "Agent";
+  return globalThis.process?.versions?.node !== undefined && globalDispatcher()?.constructor.name === "Agent";
 }

@@ -169,7 +169,7 @@ export class Client {
 
   /**
    * Stores a reading only if it fits its limits. The spend is sent at once, without a flush. A refusal is a result, so
-   * check `admitted`. If the result or error has `mayCount`, void the id.
+   * check `admitted`. If the result or error has `mayCount`, cancel the spend by posting zeros at revision 1.
    *
    * @throws {SpendError} if there is no decision.
    * @throws {TypeError | RangeError} for a malformed value, dimension or limit.
@@ -389,14 +389,8 @@ export class Client {
   /** Returns the time before which readings have expired, in RFC 3339, or undefined if none have. */
   async horizon(options?: ReadOptions): Promise<string | undefined> {
     const call = beginChecked(() => false, options);
-    try {
-      const answer = await this.#read<{ expired_before: string | null }>("/expire", new URLSearchParams(), call);
-      return exact(answer, answer.expired_before ?? undefined);
-    } catch (error) {
-      // A release without the route expires nothing.
-      if (error instanceof RequestError && error.status === 404 && !error.foreign) return undefined;
-      throw error;
-    }
+    const answer = await this.#read<{ expired_before: string | null }>("/expire", new URLSearchParams(), call);
+    return exact(answer, answer.expired_before ?? undefined);
   }
 
   /** Returns the meters of a tenant. A list that the service has cut short is inexact. */
@@ -500,7 +494,7 @@ export class Client {
     } catch (error) {
       if (!(error instanceof RequestError && error.status === 400) || tokens.length < 2) throw error;
     }
-    // An earlier release takes one token, and a restored service lacks old ones.
+    // A restored service lacks old tokens.
     const answer = await this.#ask<T>(path, withTokens(query, tokens.slice(-1), true), deadline);
     if (answer.exact) session.fallBack();
     return answer;
@@ -619,7 +613,7 @@ function instant(time: Date | string): string {
 /** A query would replace a lone surrogate, and so ask for another name. */
 function encodable(name: Id): string {
   const result = text(name);
-  if (/\p{Surrogate}/u.test(result)) throw new RequestError("no tenant or id has a lone surrogate", { status: 400 });
+  if (!result.isWellFormed()) throw new RequestError("no tenant or id has a lone surrogate", { status: 400 });
   return result;
 }
 

@@ -6,16 +6,14 @@ import type { Failure } from "./errors.js";
 
 /** How far the service lets a time be ahead of its clock. */
 const AHEAD_MAX_MS = 86_400_000;
-/** How the service refuses a later time. Older releases send only the text. */
+/** How the service refuses a later time. */
 const AHEAD_CODE = "time-ahead";
-const AHEAD_TEXT = "ahead of the clock";
 /** A greater Unix time is in a smaller unit. */
 const UNIX_SECONDS_MAX = 1e11;
 
 /** Whether the service calls an item ahead that is not so by this machine's clock. */
 export function isServiceBehind({ item: { time }, error }: Failure): boolean {
-  const isCalledAhead = error.code === undefined ? error.message.includes(AHEAD_TEXT) : error.code === AHEAD_CODE;
-  return time !== undefined && isCalledAhead && !(unixMs(time) > Date.now() + AHEAD_MAX_MS);
+  return time !== undefined && error.code === AHEAD_CODE && !(unixMs(time) > Date.now() + AHEAD_MAX_MS);
 }
 
 /** NaN if the form is unknown. */

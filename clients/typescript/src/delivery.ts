@@ -105,15 +105,13 @@ export async function deliver(transport: Transport, items: Item[], size: number,
           continue;
         }
         const isForbidden = error.status === 403 && !error.foreign;
-        // A release without readings must go on getting items and events.
-        const lacksPath = error.status === 404 && !error.foreign && batch.some(isReading);
         if (mode.sieve && (await mode.sieve.blamesItems(error))) {
           const halves = mode.sieve.halves(batch);
           if (halves.length > 0) {
             groups.push(group.slice(done + batch.length), ...halves);
             break;
           }
-        } else if (error.retryable || (mode.once && !isForbidden && !lacksPath && error.status !== 413)) {
+        } else if (error.retryable || (mode.once && !isForbidden && error.status !== 413)) {
           // The other items have waited as long as those that were retried.
           return { refused: refused.flat(), unsent: [group.slice(done), ...groups].flat(), error };
         }
@@ -135,7 +133,7 @@ export function failuresOf({ refused, unsent, error }: Result): Failure[] {
 /** Whether a refused item may be accepted once a key, a proxy or the service's clock is put right. */
 export function mayPassLater(failure: Failure): boolean {
   const { status, foreign } = failure.error;
-  return status === 403 || status === 404 || foreign || isServiceBehind(failure);
+  return status === 403 || foreign || isServiceBehind(failure);
 }
 
 function partition(items: Item[], test: (item: Item) => boolean): [Item[], Item[]] {

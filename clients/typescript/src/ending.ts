@@ -35,7 +35,7 @@ export interface Work {
   backUp?(isFinal: boolean): void;
 }
 
-class Ending {
+export class Ending {
   /** Whether the process may end without a call to `backUp`, so that each item must go to disk at once. */
   isExposed = false;
   /** Set during the grace. */

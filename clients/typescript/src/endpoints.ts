@@ -10,7 +10,8 @@ export interface Endpoint {
 }
 
 export function parseEndpoint(given: string | URL): Endpoint {
-  const url = tryParse(given);
+  // The error of `new URL` would hold its input.
+  const url = URL.parse(given);
   if (!url || !/^https?:$/.test(url.protocol)) throw new TypeError(USAGE);
   const credentials = `${url.username}:${url.password}`;
   url.username = url.password = "";
@@ -18,13 +19,4 @@ export function parseEndpoint(given: string | URL): Endpoint {
   if (/[^/]@/.test(url.href)) throw new TypeError(USAGE);
   const bytes = credentials.replace(/%([0-9a-f]{2})/gi, (_, hex: string) => String.fromCharCode(parseInt(hex, 16)));
   return { url: url.href.replace(/\/+$/, ""), authorization: bytes === ":" ? undefined : `Basic ${btoa(bytes)}` };
-}
-
-/** The error of `URL` holds its input. */
-function tryParse(url: string | URL): URL | undefined {
-  try {
-    return new URL(url);
-  } catch {
-    return undefined;
-  }
 }

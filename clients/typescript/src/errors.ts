@@ -22,7 +22,7 @@ export class RequestError extends HeadcountError {
   readonly type: string | undefined;
   /** Whether the response was not Headcount's, but a proxy's. */
   readonly foreign: boolean;
-  /** Why an item is invalid, such as `time-ahead`. Older releases of the service send no code. */
+  /** Why an item is invalid, such as `time-ahead`. */
   readonly code?: string | undefined;
   /** The service's horizon in RFC 3339, if a read or a spend was refused because its period begins earlier. */
   readonly expiredBefore?: string | undefined;
@@ -66,11 +66,11 @@ export class SpendError extends RequestError {
     cause: RequestError | DeadlineError,
     /** The reading's time. */
     readonly time: string,
-    /** Whether an attempt had an unknown outcome. If so, void the id, unless you serve the request anyway. */
+    /** Whether an attempt had an unknown outcome. If so, cancel the spend, unless you serve the request. */
     readonly mayCount: boolean,
   ) {
     const { status, type, foreign, code, expiredBefore }: Partial<RequestError> = cause;
-    const advice = mayCount ? " (the reading may count: void its id unless you serve the request)" : "";
+    const advice = mayCount ? " (the reading may count: to cancel it, post zeros at revision 1)" : "";
     super(cause.message + advice, { status, type, foreign, code, cause });
     this.expiredBefore = expiredBefore;
   }

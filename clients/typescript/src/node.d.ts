@@ -76,6 +76,11 @@ declare module "worker_threads" {
   export default threads;
 }
 
+declare module "zlib" {
+  const zlib: { crc32(data: string): number };
+  export default zlib;
+}
+
 interface NodeTimer {
   refresh(): NodeTimer;
   unref(): NodeTimer;
@@ -87,7 +92,7 @@ interface NodeProcess {
   readonly env: Record<string, string | undefined>;
   readonly pid: number;
   readonly platform: string;
-  readonly versions: { node?: string; undici?: string };
+  readonly versions: { node?: string };
   /** Whether the event `exit` has begun. */
   readonly _exiting?: boolean;
   geteuid?(): number;

@@ -7,7 +7,7 @@ const DAY_MS = 86_400_000;
 const FORMATS_MAX = 1000;
 /** The service refuses an offset, but an offset has only one meaning, and programs for release 0.8 may pass one. */
 const FIXED_OFFSET = /^([+-])([01]\d|2[0-3]):?([0-5]\d)$/;
-/** Besides names, `Intl` takes further forms of offsets from Node.js 22 on. */
+/** Besides names, `Intl` takes further forms of offsets. */
 const NAME = /^[a-z]/i;
 /** ICU's names that IANA lacks. They include Java's abbreviations, where BST is Dhaka and AST is Anchorage. */
 const ICU_ONLY = /^(?:[a-z]{3}|SystemV\/.*|US\/Pacific-New|Canada\/East-Saskatchewan|Etc\/Unknown)$/i;

@@ -88,8 +88,8 @@ export class Queue extends Sender {
     const sieve = new Sieve(this.transport);
     const result = await deliver(this.transport, items, this.batchSize, { once: true, sieve });
     if (this.#inFlight !== items) return {};
-    // Neither a missing route nor the refusal of a whole batch says anything about one item.
-    const isOpen = ({ item, error }: Failure) => (error.status === 404 && !error.foreign) || sieve.unsifted.has(item);
+    // The refusal of a whole batch says nothing about one item.
+    const isOpen = ({ item }: Failure) => sieve.unsifted.has(item);
     const open = result.refused.filter(isOpen);
     const verdicts = result.refused.filter((failure) => !isOpen(failure));
     const kept = this.#withoutWithdrawn(open.map(({ item }) => item).concat(result.unsent));

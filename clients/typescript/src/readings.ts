@@ -79,7 +79,7 @@ export function dimension(key: string, given: Dimension): string {
     throw new TypeError(`the dimension "${key}" must be a string, a bigint, a safe integer or a boolean`);
   }
   const text = String(given);
-  if (fits(text, DIMENSION_BYTES_MAX) && !text.includes("\0") && !/\p{Surrogate}/u.test(text)) return text;
+  if (fits(text, DIMENSION_BYTES_MAX) && !text.includes("\0") && text.isWellFormed()) return text;
   throw new RangeError(
     `the dimension "${key}" must have at most ${String(DIMENSION_BYTES_MAX)} bytes, and no U+0000 or lone surrogate`,
   );

@@ -2,14 +2,11 @@
 //
 // Invariant: a record begins and ends with a line feed, so a torn one spoils no other.
 
+// Without `node:`, so that `browser` in package.json can take it out of bundles for other runtimes.
+import zlib from "zlib";
+
 import { line } from "./delivery.js";
 import type { Item, Reading } from "./types.js";
-
-/** `zlib.crc32` needs Node.js 20.15. */
-const CRC_TABLE = Int32Array.from({ length: 256 }, (_, crc) => {
-  for (let bit = 0; bit < 8; bit++) crc = crc & 1 ? 0xedb88320 ^ (crc >>> 1) : crc >>> 1;
-  return crc;
-});
 
 /** `toString(16)` would take longer than the checksum. */
 const HEX_TABLE = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
@@ -49,9 +46,8 @@ function isTexts(value: unknown): value is Record<string, string> {
 }
 
 function checksum(text: string): string {
-  let crc = -1;
-  for (let at = 0; at < text.length; at++) crc = (CRC_TABLE[(crc ^ text.charCodeAt(at)) & 0xff] ?? 0) ^ (crc >>> 8);
-  return hex16(~crc >>> 16) + hex16(~crc & 0xffff);
+  const crc = zlib.crc32(text);
+  return hex16(crc >>> 16) + hex16(crc & 0xffff);
 }
 
 function hex16(value: number): string {

@@ -91,7 +91,7 @@ export class Reservations implements Work {
   #prepare(tenant: string, values: Values, options: ReserveOptions): Entry {
     if (typeof options !== "object") throw new TypeError("reserve needs { limits } as its third argument");
     checkFields("a reservation", options, OPTIONS);
-    const item = { tenant, id: randomId(), time: new Date().toISOString() };
+    const item = { tenant, id: crypto.randomUUID(), time: new Date().toISOString() };
     const reading = { ...item, ...amountsOf({ ...item, values, dimensions: options.dimensions }) };
     if (MARK in reading.dimensions) throw new RangeError(`reserve sets the dimension ${MARK} itself; omit it`);
     if (Object.keys(reading.dimensions).length >= DIMENSIONS_MAX) {
@@ -236,11 +236,4 @@ function abortable(work: Promise<void>, signal: AbortSignal | undefined): Promis
       signal.removeEventListener("abort", abort);
     });
   });
-}
-
-function randomId(): string {
-  // Node.js 18 has no global `crypto`. An id must be unique, but need not be secret.
-  const { crypto } = globalThis as { crypto?: Partial<Crypto> };
-  const part = () => Math.floor(Math.random() * Number.MAX_SAFE_INTEGER).toString(36);
-  return crypto?.randomUUID?.() ?? `${part()}-${part()}-${part()}`;
 }

@@ -9,7 +9,6 @@ import { Deadline, TIMER_MAX_MS } from "./deadline.js";
 import { parseEndpoint, USAGE, type Endpoint } from "./endpoints.js";
 import { EXPIRED, ExpiredError, RequestError } from "./errors.js";
 import { Throttle } from "./log.js";
-import { explain } from "./routes.js";
 import { Session } from "./session.js";
 import { Settlements } from "./settlements.js";
 import { Abandoned, PATIENCE_MS, watchSilence, type Health, type Patience } from "./silence.js";
@@ -176,7 +175,7 @@ export class Transport {
         if (other) this.coordinators.unshift(...this.coordinators.splice(this.coordinators.indexOf(other), 1));
         continue;
       }
-      const error = explain(path, outcome.error);
+      const { error } = outcome;
       if (hasHalves && error.status === 408) throw error;
       this.#note(failures, node, error, Math.max(backoffMs(attempts++), outcome.retryAfterMs));
     }
@@ -214,16 +213,15 @@ export class Transport {
 
   /** Leaves a coordinator alone after its error, or throws the error if no retry can help. */
   #note({ isSpend, errors, pauses }: Failures, node: Coordinator, error: RequestError, pauseMs: number): void {
-    // A spend's 503 or timeout may concern only its tenant, and a coordinator without spends serves other requests.
-    const isOwn = isSpend && (error.status === 503 || error.status === 404 || error.cause instanceof Timeout);
-    const needsAnotherUrl = (it: RequestError) => isAstray(it) || (isSpend && it.status === 404);
+    // A spend's 503 or timeout may concern only its tenant.
+    const isOwn = isSpend && (error.status === 503 || error.cause instanceof Timeout);
     errors.set(node, error);
-    if (!needsAnotherUrl(error) && !error.retryable) throw error;
-    if ([...errors.values()].filter(needsAnotherUrl).length === this.coordinators.length) {
+    if (!isAstray(error) && !error.retryable) throw error;
+    if ([...errors.values()].filter(isAstray).length === this.coordinators.length) {
       if (!isOwn) for (const it of this.coordinators) Object.assign(it, { error: undefined, readyAt: 0 });
       throw error;
     }
-    const pause = { error, readyAt: performance.now() + (needsAnotherUrl(error) ? BACKOFF_MAX_MS : pauseMs) };
+    const pause = { error, readyAt: performance.now() + (isAstray(error) ? BACKOFF_MAX_MS : pauseMs) };
     if (isOwn) {
       pauses.set(node, pause);
     } else {
@@ -289,7 +287,11 @@ export class Transport {
       }
       const invalid = path === "/spend" && !foreign ? answer?.errors?.[0] : undefined;
       const isBasic = foreign && status === 401 && BASIC_CHALLENGE.test(response.headers.get("WWW-Authenticate") ?? "");
-      const detail = (invalid ?? answer)?.detail ?? "the response is not from Headcount";
+      let detail = (invalid ?? answer)?.detail ?? "the response is not from Headcount";
+      if (status === 404) {
+        const hidden = `a proxy hides the path ${path.replace(/\?.*/, "")}`;
+        detail = `${detail.replace(/\.$/, "")}. Either the URL is not that of a coordinator, or ${hidden}`;
+      }
       const message = `${String(status)}: ${isBasic ? PASSWORD_REQUIRED : detail}`;
       if (status === 410 && answer?.type === EXPIRED && typeof answer.expired_before === "string") {
         return { error: new ExpiredError(message, answer.expired_before), retryAfterMs: 0 };

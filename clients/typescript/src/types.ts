@@ -11,7 +11,7 @@ export interface ClientOptions {
   timeoutMs?: number;
   /** How long a request is retried, or a flush, `close` or the exit waits for items. Default: 60,000. */
   retryForMs?: number;
-  /** Whether reads also include what other clients have posted to other coordinators. */
+  /** Whether a majority of a cluster's counters must confirm each read. */
   strong?: boolean;
   /** Replaces the global `fetch`, as for a proxy or a private certificate authority. */
   fetch?: typeof fetch;
@@ -310,7 +310,7 @@ export interface SpendResult {
   limits: LimitState[];
   /** The reading's time, which a settlement must repeat. */
   time: string;
-  /** Whether a refusal followed an attempt with an unknown outcome. If so, void the id. */
+  /** Whether a refusal followed an attempt with an unknown outcome. If so, cancel the spend. */
   mayCount: boolean;
 }
 

@@ -75,7 +75,6 @@ impl RequestHead<'_> {
 }
 
 /// The value of [`BODY_HEADER`] for a body.
-#[must_use]
 pub fn body_hash(body: &[u8]) -> String {
     BASE64URL_NOPAD.encode(blake3::hash(body).as_bytes())
 }
@@ -90,13 +89,11 @@ pub struct Exchange {
 impl Exchange {
     /// The value of [`ANSWER_HEADER`] for a response with this status. `body` is none if the body
     /// is streamed.
-    #[must_use]
     pub fn sign(&self, status: u16, body: Option<&[u8]>) -> String {
         BASE64URL_NOPAD.encode(self.mac(status, body).as_bytes())
     }
 
     /// Whether `given` is the value of [`ANSWER_HEADER`] for this response.
-    #[must_use]
     pub fn is_answered(&self, given: &[u8], status: u16, body: Option<&[u8]>) -> bool {
         let given = BASE64URL_NOPAD.decode(given).ok();
         let given = given.and_then(|bytes| Mac::from_bytes(&bytes));
@@ -123,7 +120,6 @@ pub struct Asker {
 impl Asker {
     /// Creates an asker with the random number `id`. It does not know the node's challenge yet, so
     /// the node refuses its first request.
-    #[must_use]
     pub fn new(secret: ClusterSecret, id: u64) -> Self {
         Self {
             secret,
@@ -134,7 +130,6 @@ impl Asker {
     }
 
     /// Signs a request. Returns the value of its header `Authorization`.
-    #[must_use]
     pub fn sign(&self, request: &RequestHead<'_>) -> (String, Exchange) {
         let number = self.last.fetch_add(1, Ordering::Relaxed) + 1;
         let (key, challenge) = (self.secret.key(), *self.challenge.lock());
@@ -205,7 +200,6 @@ struct Askers {
 
 impl Verifier {
     /// Creates a verifier. Its challenges derive from the random number `seed`.
-    #[must_use]
     pub fn new(secret: ClusterSecret, seed: u128) -> Self {
         let seed = MacKey::of(&seed.to_string());
         Self {
@@ -219,14 +213,7 @@ impl Verifier {
         }
     }
 
-    /// The secret by which it verifies.
-    #[must_use]
-    pub fn secret(&self) -> &ClusterSecret {
-        &self.secret
-    }
-
     /// The value of the header `WWW-Authenticate` of a refusal.
-    #[must_use]
     pub fn challenge(&self) -> String {
         let challenge = self.askers.lock().challenge;
         format!("{SCHEME} {}", BASE64URL_NOPAD.encode(&challenge))
@@ -411,9 +398,9 @@ mod tests {
             Ok(())
         };
         assert_eq!(ask(new, 1), Err(Denied::WrongMac));
-        node.secret().change(&secret(&format!("{new}\n{old}")));
+        node.secret.change(&secret(&format!("{new}\n{old}")));
         assert_eq!((ask(new, 2), ask(old, 3)), (Ok(()), Ok(())));
-        node.secret().change(&secret(new));
+        node.secret.change(&secret(new));
         assert_eq!((ask(new, 4), ask(old, 5)), (Ok(()), Err(Denied::WrongMac)));
     }
 

@@ -1,8 +1,7 @@
 //! How nodes and operators prove that they know the secret of their cluster.
 //!
-//! Invariant: the secret itself is never sent to a node that can check a message authentication
-//! code (MAC). A MAC is valid for one message, one purpose and one prefix of time: a recorded
-//! message proves nothing later.
+//! Invariant: the secret itself is never sent. A message authentication code (MAC) is valid for one
+//! message, one purpose and one prefix of time: a recorded message proves nothing later.
 //!
 //! | file | content |
 //! |---|---|
@@ -22,7 +21,4 @@ pub use exchange::{
     ANSWER_HEADER, Asker, BODY_HEADER, Denied, Exchange, RequestHead, SCHEME, Verifier, body_hash,
 };
 pub use mac::{Mac, MacKey, Purpose};
-pub use secret::{
-    CLUSTER_SECRET_CHARS_MAX, CLUSTER_SECRET_CHARS_MIN, CLUSTER_SECRETS_MAX, ClusterSecret,
-    SecretError, SecretNames,
-};
+pub use secret::{ClusterSecret, SecretError, SecretNames};

@@ -33,14 +33,12 @@ pub struct Mac(blake3::Hash);
 
 impl Mac {
     /// The code with these bytes; none if there are more or fewer than a code has.
-    #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let bytes: [u8; MAC_BYTES] = bytes.try_into().ok()?;
         Some(Self(bytes.into()))
     }
 
     /// The bytes of the code.
-    #[must_use]
     pub fn as_bytes(&self) -> &[u8; MAC_BYTES] {
         self.0.as_bytes()
     }
@@ -59,7 +57,6 @@ impl MacKey {
     ///
     /// It is over the purpose (1 byte) and, for each part, its length (8 bytes, little-endian) and
     /// its bytes.
-    #[must_use]
     pub fn mac(&self, purpose: Purpose, parts: &[&[u8]]) -> Mac {
         let length = parts.iter().map(|part| 8 + part.len()).sum::<usize>() + 1;
         // Many short updates take as long as the hashing, so a short message is gathered first.

@@ -1,7 +1,6 @@
 //! The shared secret by which the nodes of a cluster authenticate each other.
 //!
-//! Invariant: no log line, error or `Debug` output contains the secret. The duration of a
-//! comparison reveals nothing about it.
+//! Invariant: no log line, error or `Debug` output contains the secret.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,53 +17,41 @@ use crate::{Mac, MacKey, Purpose};
 const NAME_BYTES: usize = 4;
 
 /// The minimum number of characters in a cluster's secret.
-pub const CLUSTER_SECRET_CHARS_MIN: usize = 16;
+const CLUSTER_SECRET_CHARS_MIN: usize = 16;
 
 /// The maximum number of characters in a cluster's secret.
-pub const CLUSTER_SECRET_CHARS_MAX: usize = 1_024;
+const CLUSTER_SECRET_CHARS_MAX: usize = 1_024;
 
 /// The maximum number of secrets that a node accepts at the same time, so that they can be changed
 /// one node after the other.
-pub const CLUSTER_SECRETS_MAX: usize = 2;
+const CLUSTER_SECRETS_MAX: usize = 2;
 
 /// The secret of a cluster: 16 to 1,024 visible ASCII characters, so that it is valid in a header.
 /// While it is being changed, there is a second one, which is accepted too. Cheap to clone; clones
 /// change together.
 ///
-/// It also knows whether nodes of releases before signatures may take part in the cluster, which
-/// show the secret itself. They may in a cluster that such a release founded, until it is sealed.
+/// It keeps only derived keys, so no code can send the secret itself.
+///
+/// It also knows whether nodes that sign nothing may take part in the cluster. They may in a
+/// cluster that was founded without signatures, until it is sealed.
 #[derive(Clone)]
 pub struct ClusterSecret(Arc<Shared>);
 
 /// What the clones of a secret share.
 struct Shared {
-    secrets: RwLock<Secrets>,
+    /// The keys of the secrets that this node accepts, beginning with the one that it signs with.
+    /// Never empty.
+    accepted: RwLock<Vec<MacKey>>,
     /// Those that were accepted once, and are not any more.
-    retired: Mutex<Vec<Accepted>>,
+    retired: Mutex<Vec<MacKey>>,
     is_open: AtomicBool,
     is_sealed: AtomicBool,
-}
-
-/// The present secrets.
-#[derive(Clone, PartialEq, Eq)]
-struct Secrets {
-    /// The one that this node sends.
-    sent: Arc<str>,
-    /// Those that it accepts, beginning with the one that it sends.
-    accepted: Vec<Accepted>,
-}
-
-/// A secret that is accepted.
-#[derive(Clone, PartialEq, Eq)]
-struct Accepted {
-    hash: blake3::Hash,
-    key: MacKey,
 }
 
 /// The names of the secrets that a process knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SecretNames {
-    /// Those that it accepts, beginning with the one that it sends.
+    /// Those that it accepts, beginning with the one that it signs with.
     pub accepted: Vec<String>,
     /// Those that it accepted once, and does not any more.
     pub retired: Vec<String>,
@@ -88,93 +75,63 @@ pub enum SecretError {
 }
 
 impl ClusterSecret {
-    /// Makes a secret of the lines of `text`, without white space around them. The first line is
-    /// sent; both are accepted.
+    /// Makes a secret of the lines of `text`, without white space around them. The first line
+    /// signs; both are accepted.
     ///
     /// # Errors
     /// The first rule that a line breaks.
     pub fn new(text: &str) -> Result<Self, SecretError> {
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
         let lines: Vec<&str> = lines.collect();
-        let first = *lines.first().ok_or(SecretError::TooShort)?;
+        if lines.is_empty() {
+            return Err(SecretError::TooShort);
+        }
         if lines.len() > CLUSTER_SECRETS_MAX {
             return Err(SecretError::TooMany);
         }
         for line in &lines {
             check(line)?;
         }
-        let accepted = lines.iter().map(|line| Accepted {
-            hash: blake3::hash(line.as_bytes()),
-            key: MacKey::of(line),
-        });
-        let secrets = Secrets {
-            sent: first.into(),
-            accepted: accepted.collect(),
-        };
+        let accepted = lines.into_iter().map(MacKey::of).collect();
         Ok(Self(Arc::new(Shared {
-            secrets: RwLock::new(secrets),
+            accepted: RwLock::new(accepted),
             retired: Mutex::default(),
             is_open: AtomicBool::new(false),
             is_sealed: AtomicBool::new(false),
         })))
     }
 
-    /// Whether `given` is a secret that is accepted. It compares hashes, with the constant-time
-    /// comparison of BLAKE3's hash type, so the duration does not reveal how much of a guess was
-    /// right.
-    #[must_use]
-    pub fn is(&self, given: &[u8]) -> bool {
-        let given = blake3::hash(given);
-        let secrets = self.0.secrets.read();
-        let compared = secrets.accepted.iter().map(|secret| secret.hash == given);
-        compared.fold(false, |any, is_same| any | is_same)
-    }
-
-    /// Returns the secret itself, for nodes of releases that can't check signatures.
-    #[must_use]
-    pub fn reveal(&self) -> Arc<str> {
-        Arc::clone(&self.0.secrets.read().sent)
-    }
-
     /// The key with which this node signs.
-    #[must_use]
     pub fn key(&self) -> MacKey {
-        let secrets = self.0.secrets.read();
-        let key = secrets.accepted.first().map(|secret| secret.key);
-        // There is always one: `new` accepts no empty text.
-        key.unwrap_or_else(|| MacKey::of(&secrets.sent))
+        self.0.accepted.read()[0]
     }
 
     /// The first key that is accepted and by which something `is_signed`.
-    #[must_use]
-    pub fn key_by(&self, is_signed: impl Fn(&MacKey) -> bool) -> Option<MacKey> {
-        let secrets = self.0.secrets.read();
-        let mut keys = secrets.accepted.iter().map(|secret| secret.key);
-        keys.find(is_signed)
+    pub(crate) fn key_by(&self, is_signed: impl Fn(&MacKey) -> bool) -> Option<MacKey> {
+        self.0.accepted.read().iter().copied().find(is_signed)
     }
 
     /// Whether `given` is the code of this message by a key that is accepted.
-    #[must_use]
     pub fn has_signed(&self, purpose: Purpose, message: &[&[u8]], given: &Mac) -> bool {
         self.key_by(|key| key.mac(purpose, message) == *given)
             .is_some()
     }
 
     /// Names for the secrets within `scope`, all of one moment. They do not reveal the secrets.
-    #[must_use]
     pub fn names(&self, scope: &str) -> SecretNames {
-        let secrets = self.0.secrets.read();
+        let accepted = self.0.accepted.read();
         let retired = self.0.retired.lock();
-        let names =
-            |secrets: &[Accepted]| secrets.iter().map(|secret| secret.name(scope)).collect();
+        let name = |key: &MacKey| {
+            let code = key.mac(Purpose::Name, &[scope.as_bytes()]);
+            HEXLOWER.encode(&code.as_bytes()[..NAME_BYTES])
+        };
         SecretNames {
-            accepted: names(&secrets.accepted),
-            retired: names(&retired),
+            accepted: accepted.iter().map(name).collect(),
+            retired: retired.iter().map(name).collect(),
         }
     }
 
     /// Whether nodes that sign nothing may take part.
-    #[must_use]
     pub fn is_open(&self) -> bool {
         self.0.is_open.load(Ordering::Relaxed) && !self.is_sealed()
     }
@@ -185,7 +142,6 @@ impl ClusterSecret {
     }
 
     /// Whether the cluster is sealed: nodes that sign nothing never take part again.
-    #[must_use]
     pub fn is_sealed(&self) -> bool {
         self.0.is_sealed.load(Ordering::Relaxed)
     }
@@ -197,33 +153,22 @@ impl ClusterSecret {
 
     /// Whether a secret is accepted here and by `other`. A node that changes to one without any
     /// could reach no other node.
-    #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
-        let other = other.0.secrets.read().clone();
-        let own = self.0.secrets.read();
-        let is_there =
-            |secret: &Accepted| other.accepted.iter().any(|other| other.hash == secret.hash);
-        own.accepted.iter().any(is_there)
+        let other = other.0.accepted.read().clone();
+        self.key_by(|key| other.contains(key)).is_some()
     }
 
     /// Changes this secret and all its clones to what `next` is. Returns whether that is another
     /// one.
     pub fn change(&self, next: &Self) -> bool {
-        let next = next.0.secrets.read().clone();
-        let mut secrets = self.0.secrets.write();
-        let is_another = *secrets != next;
+        let next = next.0.accepted.read().clone();
+        let mut accepted = self.0.accepted.write();
+        let is_another = *accepted != next;
         let mut retired = self.0.retired.lock();
-        retired.extend(secrets.accepted.drain(..));
-        retired.retain(|secret| !next.accepted.contains(secret));
-        *secrets = next;
+        retired.append(&mut accepted);
+        retired.retain(|key| !next.contains(key));
+        *accepted = next;
         is_another
-    }
-}
-
-impl Accepted {
-    fn name(&self, scope: &str) -> String {
-        let code = self.key.mac(Purpose::Name, &[scope.as_bytes()]);
-        HEXLOWER.encode(&code.as_bytes()[..NAME_BYTES])
     }
 }
 
@@ -248,14 +193,18 @@ impl fmt::Debug for ClusterSecret {
 mod tests {
     use super::*;
 
+    fn accepts(secret: &ClusterSecret, text: &str) -> bool {
+        secret.key_by(|key| *key == MacKey::of(text)).is_some()
+    }
+
     #[test]
     fn a_secret_matches_only_itself_and_is_never_printed() {
         let secret = ClusterSecret::new(" 0123456789abcdef\n").expect("allowed");
-        assert!(secret.is(b"0123456789abcdef"));
-        for other in [&b""[..], b"0123456789abcde", b"0123456789abcdef\n"] {
-            assert!(!secret.is(other));
+        assert!(accepts(&secret, "0123456789abcdef"));
+        for other in ["", "0123456789abcde", "0123456789abcdef\n"] {
+            assert!(!accepts(&secret, other));
         }
-        assert_eq!(&*secret.reveal(), "0123456789abcdef");
+        assert!(secret.key() == MacKey::of("0123456789abcdef"));
         assert!(!format!("{secret:?}").contains("0123"));
     }
 
@@ -268,8 +217,8 @@ mod tests {
         let both = ClusterSecret::new(&format!("{new}\n\n {old}\n")).expect("allowed");
         assert!(secret.change(&both));
         assert!(!secret.change(&both));
-        assert_eq!(*clone.reveal(), *new);
-        assert!(clone.is(old.as_bytes()) && clone.is(new.as_bytes()));
+        assert!(clone.key() == MacKey::of(&new));
+        assert!(accepts(&clone, &old) && accepts(&clone, &new));
         let [ours, theirs] = [&clone, &ClusterSecret::new(&old).expect("allowed")]
             .map(|secret| secret.names("headcount").accepted);
         assert_eq!((ours.len(), &ours[1..]), (2, &theirs[..]));
@@ -277,7 +226,7 @@ mod tests {
         assert!(!clone.is_open() && secret.open() && clone.is_open());
         assert!(secret.seal() && !clone.seal() && !clone.is_open());
         secret.change(&ClusterSecret::new(&new).expect("allowed"));
-        assert!(!clone.is(old.as_bytes()) && clone.is(new.as_bytes()));
+        assert!(!accepts(&clone, &old) && accepts(&clone, &new));
         assert_eq!(clone.names("headcount").retired, theirs);
         assert!(clone.is_sealed());
         let three = format!("{new}\n{old}\n{new}");

@@ -12,11 +12,11 @@ use std::future::ready;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use headcount_model::Aggregate;
 use headcount_model::plural::counted;
+use headcount_service_client::ServiceClient;
 use jiff::Timestamp;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -24,16 +24,16 @@ use tokio::sync::Semaphore;
 use crate::bill::accounts::{self, Account, Accounts, Balances};
 use crate::checks::omissions::Omissions;
 use crate::checks::{meter_checks, neighbours, unbilled};
+use crate::compare::run::{Outcome, Run, Tenant};
 use crate::compare::survey::{Survey, Task};
-use crate::compare::tenant::{Outcome, Run, Tenant};
 use crate::error::{At, Error, LOSSES_MAX, NO_BILLED_METER};
 use crate::folder::{self, Closing, Unfinished};
 use crate::format::manifest::Manifest;
 use crate::names::Names;
+use crate::reads::{self, PARALLEL_MAX, Question};
 use crate::schedule::expiry;
 use crate::schedule::periods::Periods;
 use crate::schedule::plan::{Plan, Request};
-use crate::service::{PARALLEL_MAX, Question, Service};
 
 /// How many tenants may be buffered while an earlier, large tenant is still being closed.
 const AHEAD_MAX: usize = 64;
@@ -45,12 +45,6 @@ const RESTARTS_MAX: usize = 3;
 pub struct Options {
     /// The folder of the books.
     pub folder: PathBuf,
-    /// The coordinator's URL.
-    pub url: String,
-    /// The API key, or an empty string.
-    pub key: String,
-    /// How long a request is retried.
-    pub retry_for: Duration,
     /// What to close.
     pub request: Request,
     /// Whether to list all open periods, even if their digests match the books.
@@ -63,7 +57,6 @@ pub struct Options {
 
 /// A progress report or warning from a run.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub enum Event<'a> {
     /// Describes the current stage.
     Stage(&'a str),
@@ -71,8 +64,6 @@ pub enum Event<'a> {
     Listed(usize),
     /// A likely mistake that does not stop the run.
     Warning(&'a str),
-    /// A request has failed, and is retried.
-    Waiting(&'a str),
 }
 
 type OnEvent = Arc<dyn Fn(Event<'_>) + Send + Sync>;
@@ -94,20 +85,8 @@ fn plan(options: &Options) -> Result<(Vec<Closing>, Plan), Error> {
 /// # Errors
 /// [`Error`]. Nothing is closed then.
 pub async fn close(
+    service: &ServiceClient,
     options: &Options,
-    on_event: impl Fn(Event<'_>) + Send + Sync + 'static,
-) -> Result<Closing, Error> {
-    close_within(options, options.retry_for, on_event).await
-}
-
-/// Does the same as [`close`], but retries the first request only for `first_retry_for`. So a wrong
-/// URL can fail quickly, while a closing that has begun outlasts an outage.
-///
-/// # Errors
-/// [`Error`]. Nothing is closed then.
-pub async fn close_within(
-    options: &Options,
-    first_retry_for: Duration,
     on_event: impl Fn(Event<'_>) + Send + Sync + 'static,
 ) -> Result<Closing, Error> {
     let on_event: OnEvent = Arc::new(on_event);
@@ -128,9 +107,7 @@ pub async fn close_within(
     });
     let mut closings: Vec<_> = verified.buffered(PARALLEL_MAX).try_collect().await?;
     match planned {
-        Plan::New(manifest) => {
-            close_new(options, first_retry_for, closings, *manifest, &on_event).await
-        }
+        Plan::New(manifest) => close_new(options, service, closings, *manifest, &on_event).await,
         Plan::Repeat(number) => {
             let closing = closings.swap_remove(number);
             if options.recheck || options.refund_missing {
@@ -145,7 +122,7 @@ pub async fn close_within(
 
 /// Reads the service's digests and meters, and refuses to miss usage or to bill it twice.
 async fn survey(
-    service: &Service,
+    service: &ServiceClient,
     new: &Manifest,
     periods: &Periods,
     options: &Options,
@@ -162,10 +139,10 @@ async fn survey(
             measure: Aggregate::Count,
             span: [&new.period.from, &new.period.to],
         };
-        service.check_key(&new.tenants, question).await?;
+        reads::check_key(service, &new.tenants, question).await?;
     }
     let since = horizon.unwrap_or(Timestamp::UNIX_EPOCH);
-    let mut names = Names::read(service, &new.tenants, survey.tenants.keys(), since).await?;
+    let mut names = Names::read(service, &new.tenants, since).await?;
     unbilled::divide_if_crowded(service, new, periods, &mut names).await?;
     meter_checks::confirm_billed(service, periods, &mut names).await?;
     let doubts = meter_checks::check_names(service, &new.tenants, periods, &names).await?;
@@ -268,26 +245,18 @@ impl Collector<'_> {
 /// Writes a new closing, and starts again if a period expires meanwhile.
 async fn close_new(
     options: &Options,
-    first_retry_for: Duration,
+    service: &ServiceClient,
     closings: Vec<Closing>,
     mut manifest: Manifest,
     on_event: &OnEvent,
 ) -> Result<Closing, Error> {
     manifest.previous = closings.last().map(|closing| closing.hash.clone());
-    let tell = Arc::clone(on_event);
-    let on_wait = Box::new(move |text: &str| tell(Event::Waiting(text)));
-    let service = Arc::new(Service::new(
-        &options.url,
-        &options.key,
-        options.retry_for,
-        on_wait,
-    )?);
-    let (closings, mut horizon) = (Arc::from(closings), service.horizon(first_retry_for).await?);
+    let (closings, mut horizon) = (Arc::from(closings), reads::horizon(service).await?);
     let mut restarts = 0;
     loop {
         match close_once(
             options,
-            &service,
+            service,
             &closings,
             manifest.clone(),
             horizon,
@@ -306,7 +275,7 @@ async fn close_new(
 
 async fn close_once(
     options: &Options,
-    service: &Arc<Service>,
+    service: &ServiceClient,
     closings: &Arc<[Closing]>,
     manifest: Manifest,
     horizon: Option<Timestamp>,
@@ -324,7 +293,7 @@ async fn close_once(
     on_event(Event::Stage("reading the books"));
     let mut unfinished = Unfinished::begin((!options.dry_run).then_some(folder))?;
     let indexes = unfinished.earlier_indexes(closings)?;
-    let (scratch, measure) = (unfinished.dir().to_owned(), survey.measure);
+    let scratch = unfinished.dir().to_owned();
     let mut omissions = Omissions::new(&periods);
     let balances = accounts::balances(&closed, &indexes, &periods, |record| {
         omissions.add_record(record);
@@ -345,8 +314,7 @@ async fn close_once(
     };
     let on_page = Arc::clone(on_event);
     let run = Run {
-        service: Arc::clone(service),
-        measure,
+        service: service.clone(),
         runtime: Handle::current(),
         periods,
         closings: Arc::clone(closings),

@@ -19,7 +19,6 @@ pub(crate) const NO_BILLED_METER: &str =
 
 /// Why a period was not closed.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The flags contradict each other or the folder.
     #[error("{0}")]

@@ -17,25 +17,18 @@ mod error;
 mod folder;
 mod format;
 mod names;
+mod reads;
 mod schedule;
-mod service;
-mod sort;
 mod spool;
 
-pub use bill::memos::OPEN_DIMENSION;
-pub use close::{Event, Options, close, close_within};
+pub use close::{Event, Options, close};
 pub use error::Error;
 pub use folder::Closing;
 pub use format::charge::Charge;
 pub use format::manifest::{Manifest, Period, Tenants};
-pub use format::totals::Total;
+pub use format::totals::{Total, escape_lookalikes};
+pub use names::{NameList, confirm_names, divide_names};
 pub use schedule::plan::Request;
-// These serve the program's other commands, and may change in any release.
-#[doc(hidden)]
-pub use {
-    format::totals::escape_lookalikes,
-    names::{NameList, NameReader},
-};
 
 /// Reads bytes as each format of a closing, for the fuzz target.
 #[doc(hidden)]

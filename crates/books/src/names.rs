@@ -8,15 +8,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use headcount_client::{MeterNames, ReadError};
+use headcount_service_client::ServiceClient;
 use jiff::Timestamp;
 
 use crate::error::Error;
 use crate::format::manifest::Tenants;
-use crate::service::{OnWait, PARALLEL_MAX, Service, is_unsupported};
+use crate::reads::{self, PARALLEL_MAX};
 
 /// The most lists that a division reads. Isolating one tenant among 10,000 takes about 50.
 const DIVISION_LISTS_MAX: usize = 1_000;
@@ -27,7 +27,6 @@ const OWNERS_MAX: usize = 20;
 
 /// The meters that some tenants have, with their dimensions.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct NameList {
     /// The tenants.
     pub tenants: Tenants,
@@ -39,8 +38,7 @@ pub struct NameList {
 
 impl NameList {
     /// Converts the service's answer.
-    #[must_use]
-    pub fn new(tenants: Tenants, meters: Vec<MeterNames>, is_truncated: bool) -> Self {
+    pub(crate) fn new(tenants: Tenants, meters: Vec<MeterNames>, is_truncated: bool) -> Self {
         let entry = |names: MeterNames| (names.meter, BTreeSet::from_iter(names.dimensions));
         Self {
             tenants,
@@ -49,8 +47,12 @@ impl NameList {
         }
     }
 
-    async fn read(service: &Service, tenants: Tenants) -> Result<Self, Error> {
-        match service.meter_names(&tenants).await {
+    /// Reads one list for all `tenants`.
+    ///
+    /// # Errors
+    /// If the read fails.
+    pub async fn read(service: &ServiceClient, tenants: Tenants) -> Result<Self, Error> {
+        match reads::meter_names(service, &tenants).await {
             Ok(meters) => Ok(Self::new(tenants, meters, false)),
             Err(ReadError::Inexact(meters)) => Ok(Self::new(tenants, meters, true)),
             Err(error) => Err(error.into()),
@@ -58,19 +60,16 @@ impl NameList {
     }
 
     /// The number of meters and dimensions.
-    #[must_use]
     pub fn size(&self) -> usize {
         self.meters.values().map(|names| 1 + names.len()).sum()
     }
 
     /// Whether the list has the dimension in the meter.
-    #[must_use]
     pub fn has_dimension(&self, meter: &str, dimension: &str) -> bool {
         (self.meters.get(meter)).is_some_and(|names| names.contains(dimension))
     }
 
     /// Names the tenants of the first lists, for a message.
-    #[must_use]
     pub fn owners(lists: &[&Self]) -> String {
         let owner = |list: &&Self| match &list.tenants {
             Tenants::Tenant(name) => format!("the tenant {name:?}"),
@@ -120,7 +119,7 @@ fn parts(sorted: &[String], range: Range<usize>) -> Vec<Part> {
 
 /// Reads the list of each part. Returns `None` if they have more than `names_left` names.
 async fn read_parts(
-    service: &Service,
+    service: &ServiceClient,
     parts: &[Part],
     names_left: &mut usize,
 ) -> Result<Option<Vec<NameList>>, Error> {
@@ -140,8 +139,11 @@ async fn read_parts(
 /// with the greatest excess are divided first, because the limits may end the division early.
 ///
 /// A complete list is usable undivided, so a failed read only ends its division.
-async fn divide(
-    service: &Service,
+///
+/// # Errors
+/// If `whole` is truncated, and a read fails or is not exact.
+pub async fn divide_names(
+    service: &ServiceClient,
     whole: NameList,
     excess: impl Fn(&NameList) -> usize,
 ) -> Result<Vec<NameList>, Error> {
@@ -149,9 +151,8 @@ async fn divide(
         return Ok(vec![whole]);
     };
     let is_complete = !whole.is_truncated;
-    let sorted = match service.tenant_names(prefix).await {
+    let sorted = match reads::tenant_names(service, prefix).await {
         Err(_) if is_complete => return Ok(vec![whole]),
-        Err(Error::Service(error)) if is_unsupported(&error) => return Ok(vec![whole]),
         sorted => sorted?,
     };
     let (mut lists_left, mut names_left) = (DIVISION_LISTS_MAX, DIVISION_NAMES_MAX);
@@ -183,8 +184,11 @@ async fn divide(
 
 /// Adds a meter and its `dimensions` to the truncated lists whose tenants have readings with them
 /// from `since` on. After that, a name that no list has is unknown.
-async fn confirm(
-    service: &Service,
+///
+/// # Errors
+/// If a read fails, or is not exact.
+pub async fn confirm_names(
+    service: &ServiceClient,
     lists: &mut [NameList],
     (meter, dimensions): (&str, &[&str]),
     since: Timestamp,
@@ -193,12 +197,14 @@ async fn confirm(
     missing.retain(|name| !lists.iter().any(|list| list.has_dimension(meter, name)));
     for list in lists.iter_mut().filter(|list| list.is_truncated) {
         let tenants = &list.tenants;
-        if !list.meters.contains_key(meter) && !service.has(tenants, meter, None, since).await? {
+        if !list.meters.contains_key(meter)
+            && !reads::has(service, tenants, meter, None, since).await?
+        {
             continue;
         }
         let known = list.meters.entry(meter.to_owned()).or_default();
         for name in &missing {
-            if service.has(tenants, meter, Some(name), since).await? {
+            if reads::has(service, tenants, meter, Some(name), since).await? {
                 known.insert((*name).to_owned());
             }
         }
@@ -210,66 +216,46 @@ async fn confirm(
 /// The names of a closing's tenants.
 pub(crate) struct Names {
     pub lists: Vec<NameList>,
-    /// Whether only the tenants that have a billed meter were queried.
-    pub lacks_unbilled_tenants: bool,
     /// The earliest instant that has not expired.
     pub since: Timestamp,
 }
 
 impl Names {
-    /// Reads one list for all tenants. On release 0.5, falls back to one for each `known` tenant.
+    /// Reads one list for all `tenants`.
     pub(crate) async fn read(
-        service: &Service,
+        service: &ServiceClient,
         tenants: &Tenants,
-        known: impl Iterator<Item = &String>,
         since: Timestamp,
     ) -> Result<Self, Error> {
-        let mut names = Self {
-            lists: Vec::new(),
-            lacks_unbilled_tenants: false,
-            since,
-        };
-        if matches!(tenants, Tenants::Prefix(_)) {
-            match NameList::read(service, tenants.clone()).await {
-                Err(Error::Service(error)) if is_unsupported(&error) => {
-                    names.lacks_unbilled_tenants = true;
-                }
-                read => {
-                    names.lists.push(read?);
-                    return Ok(names);
-                }
-            }
-        }
-        let read = |tenant: &String| NameList::read(service, Tenants::Tenant(tenant.clone()));
-        let reads = stream::iter(known).map(read).buffered(PARALLEL_MAX);
-        names.lists = reads.try_collect().await?;
-        Ok(names)
+        let lists = vec![NameList::read(service, tenants.clone()).await?];
+        Ok(Self { lists, since })
     }
 
     pub(crate) fn is_truncated(&self) -> bool {
         self.lists.iter().any(|list| list.is_truncated)
     }
 
-    /// See [`divide`].
+    /// See [`divide_names`].
     pub(crate) async fn divide(
         &mut self,
-        service: &Service,
+        service: &ServiceClient,
         excess: impl Fn(&NameList) -> usize,
     ) -> Result<(), Error> {
         for list in std::mem::take(&mut self.lists) {
-            self.lists.extend(divide(service, list, &excess).await?);
+            self.lists
+                .extend(divide_names(service, list, &excess).await?);
         }
         Ok(())
     }
 
-    /// See [`confirm`].
+    /// See [`confirm_names`].
     pub(crate) async fn confirm(
         &mut self,
-        service: &Service,
+        service: &ServiceClient,
         meter: &str,
         dimensions: &[&str],
     ) -> Result<(), Error> {
-        confirm(service, &mut self.lists, (meter, dimensions), self.since).await
+        confirm_names(service, &mut self.lists, (meter, dimensions), self.since).await
     }
 
     /// The meters, once for each list that has them.
@@ -292,47 +278,6 @@ impl Names {
     /// Whether the meter may have dimensions that no list has.
     pub(crate) fn may_lack_dimensions(&self, meter: &str) -> bool {
         (self.lists.iter()).any(|list| list.is_truncated && list.meters.contains_key(meter))
-    }
-}
-
-/// Divides and completes lists of names for the program's other commands.
-pub struct NameReader(Service);
-
-impl NameReader {
-    /// `on_wait` gets the cause of each outage.
-    ///
-    /// # Errors
-    /// If the URL or the key is not valid.
-    pub fn new(url: &str, key: &str, retry_for: Duration, on_wait: OnWait) -> Result<Self, Error> {
-        Service::new(url, key, retry_for, on_wait).map(Self)
-    }
-
-    /// Divides a list, as far as its limits allow, until each part is of one tenant, or is complete
-    /// and has no `excess`.
-    ///
-    /// # Errors
-    /// If `whole` is truncated, and a read fails or is not exact.
-    pub async fn divide(
-        &self,
-        whole: NameList,
-        excess: impl Fn(&NameList) -> usize,
-    ) -> Result<Vec<NameList>, Error> {
-        divide(&self.0, whole, excess).await
-    }
-
-    /// Adds a meter and its `dimensions` to the truncated lists whose tenants have readings with
-    /// them from `since` on.
-    ///
-    /// # Errors
-    /// If a read fails, or is not exact.
-    pub async fn confirm(
-        &self,
-        lists: &mut [NameList],
-        meter: &str,
-        dimensions: &[&str],
-        since: Timestamp,
-    ) -> Result<(), Error> {
-        confirm(&self.0, lists, (meter, dimensions), since).await
     }
 }
 

@@ -105,7 +105,6 @@ fn parse_any_number(text: &str, decimals: i64) -> Result<i64, TimeError> {
 
 /// Whether a number is likely .NET's `DateTime.Ticks`, when the clock shows `now` Unix seconds: as
 /// ticks it is the time of an event, but [`parse_unix`] takes it for nanoseconds, in 1989 or 1990.
-#[must_use]
 #[inline]
 pub fn looks_like_ticks(text: &str, now: i64) -> bool {
     let seconds = |ticks: i64| ticks / TICKS_PER_SECOND - TICKS_EPOCH_SECONDS;
@@ -196,7 +195,15 @@ pub fn parse_instant_ms(
     numbers: Numbers,
     zone: Option<&TimeZone>,
 ) -> Result<i64, TimeError> {
-    let seconds = parse_instant_in(text, numbers, zone)?;
+    with_milliseconds(text, parse_instant_in(text, numbers, zone)?)
+}
+
+/// The Unix milliseconds of a `text` that was read as these `seconds`.
+///
+/// # Errors
+/// Only for a text that [`parse_instant_in`] refuses.
+#[inline]
+pub fn with_milliseconds(text: &str, seconds: i64) -> Result<i64, TimeError> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let fraction = match text.as_bytes().get(digits) {
         // No number has a hyphen after a digit.
@@ -296,7 +303,7 @@ impl Rest<'_> {
             .take_while(|byte| byte.is_ascii_digit())
             .count();
         self.0 = &self.0[count..];
-        (count > 0).then_some(()).ok_or(TimeError::Form)
+        (count > 0).ok_or(TimeError::Form)
     }
 
     fn offset(&mut self) -> Result<Option<Offset>, TimeError> {

@@ -10,7 +10,7 @@ mod zone;
 
 pub use event_time::{
     Numbers, TimeError, event_quarter, looks_like_ticks, parse_instant, parse_instant_in,
-    parse_instant_ms, parse_time, parse_time_us, parse_unix,
+    parse_instant_ms, parse_time, parse_time_us, parse_unix, with_milliseconds,
 };
 pub use schedule::{Asked, Resolution, Schedule, ScheduleError, Step};
 pub use utc_time::UtcTime;

@@ -44,7 +44,6 @@ impl Step {
     ];
 
     /// Its name in the API.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Quarter => "15m",
@@ -153,8 +152,9 @@ pub struct Asked<'a> {
     pub to: Option<&'a str>,
     /// The length of its buckets. Without one, the period is one bucket.
     pub step: Option<Step>,
-    /// The zone of its dates.
-    pub zone: &'a TimeZone,
+    /// The zone of its dates. Without one, dates follow the offset of `from`, if it has one, and
+    /// boundaries are written in UTC.
+    pub zone: Option<&'a TimeZone>,
 }
 
 /// Where boundaries may be.
@@ -194,20 +194,19 @@ impl Schedule {
     ///
     /// # Errors
     /// [`ScheduleError`], whose message names the remedy.
-    pub fn new(asked: Asked<'_>, now: i64) -> Result<Self, ScheduleError> {
-        Self::new_at(Resolution::Quarter, asked, now)
+    pub fn new(resolution: Resolution, asked: Asked<'_>, now: i64) -> Result<Self, ScheduleError> {
+        match asked.zone {
+            Some(zone) => Self::in_zone(zone, resolution, asked, now),
+            None => Self::following_from(resolution, asked, now),
+        }
     }
 
-    /// The same as [`Self::new`] with any resolution.
-    ///
-    /// # Errors
-    /// As for [`Self::new`].
-    pub fn new_at(
+    fn in_zone(
+        zone: &TimeZone,
         resolution: Resolution,
         asked: Asked<'_>,
         now: i64,
     ) -> Result<Self, ScheduleError> {
-        let zone = asked.zone;
         let from = moment("from", asked.from, zone, resolution)?;
         let present = Quarter::nearest(now + QUARTER_SECONDS).start_seconds();
         let to = match asked.to {
@@ -237,27 +236,14 @@ impl Schedule {
         })
     }
 
-    /// The same if no zone was asked for: dates follow the offset of `from`, if it has one. The
-    /// boundaries are still written in the zone of `asked`.
-    ///
-    /// # Errors
-    /// As for [`Self::new`].
-    pub fn following_from(asked: Asked<'_>, now: i64) -> Result<Self, ScheduleError> {
-        Self::following_from_at(Resolution::Quarter, asked, now)
-    }
-
-    /// The same as [`Self::following_from`] with any resolution.
-    ///
-    /// # Errors
-    /// As for [`Self::new`].
-    pub fn following_from_at(
+    fn following_from(
         resolution: Resolution,
         asked: Asked<'_>,
         now: i64,
     ) -> Result<Self, ScheduleError> {
         let offset = offset_of(asked.from);
-        let zone = &offset.map_or_else(|| asked.zone.clone(), TimeZone::fixed);
-        let schedule = Self::new_at(resolution, Asked { zone, ..asked }, now)?;
+        let zone = &offset.map_or(TimeZone::UTC, TimeZone::fixed);
+        let schedule = Self::in_zone(zone, resolution, asked, now)?;
         // Programs write the same instants in UTC, which says nothing about their zone.
         let local = |offset: Option<Offset>| offset.filter(|offset| !offset.is_zero());
         if let (Some(of_from), Some(of_to)) = (local(offset), local(asked.to.and_then(offset_of)))
@@ -269,7 +255,7 @@ impl Schedule {
         }
         let in_utc = offset.filter(|offset| offset.is_zero());
         Ok(Self {
-            zone: asked.zone.clone(),
+            zone: TimeZone::UTC,
             warning: in_utc.and_then(|_| doubt(asked, &schedule.boundaries)),
             ..schedule
         })
@@ -296,21 +282,18 @@ impl Schedule {
     }
 
     /// Why the buckets may not be those that were meant.
-    #[must_use]
     pub fn warning(&self) -> Option<&'static str> {
         self.warning
     }
 
     /// The buckets for counters. A boundary before or after all events is the nearest quarter-hour,
     /// and one within a quarter-hour is its beginning.
-    #[must_use]
     pub fn period(&self) -> &Period {
         &self.period
     }
 
     /// The boundaries in Unix milliseconds. One before or after all readings is the nearest time
     /// that a reading can have.
-    #[must_use]
     pub fn boundaries_ms(&self) -> Vec<u64> {
         let ms = |boundary: &Timestamp| boundary.as_millisecond().max(0).cast_unsigned();
         let each = self.boundaries.iter().map(ms);
@@ -337,13 +320,11 @@ impl Schedule {
     }
 
     /// The name of the zone, as the database spells it.
-    #[must_use]
     pub fn zone_name(&self) -> &str {
         self.zone.iana_name().unwrap_or("UTC")
     }
 
     /// The boundaries in RFC 3339, each with the offset that the zone has there.
-    #[must_use]
     pub fn boundaries(&self) -> Vec<String> {
         let boundaries = self.boundaries.iter();
         boundaries

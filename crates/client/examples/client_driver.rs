@@ -7,8 +7,8 @@ use std::io::{self, Write as _};
 use std::time::{Duration, SystemTime};
 
 use headcount_client::{
-    Client, ClientError, DeliveryError, DeliveryErrorKind, Item, Limit, MeterRequest, Options,
-    Pages, ReadError, Reading, ReadingsRequest, UsageRequest,
+    Client, ClientError, DeliveryError, DeliveryErrorKind, Item, Limit, MeterParams, Options,
+    Pages, ReadError, Reading, ReadingsParams, UsageParams,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -62,13 +62,10 @@ fn texts(list: &Value) -> impl Iterator<Item = &str> {
 
 async fn run(client: &Client, call: &Value) -> Result<Value, Value> {
     let [method, tenant, text] = [0, 1, 2].map(|at| call[at].as_str().unwrap_or_default());
-    let period = UsageRequest {
-        from: text.to_owned(),
-        to: call[3].as_str().map(str::to_owned),
-        step: call[4].as_str().map(str::to_owned),
-        tz: call[5].as_str().map(str::to_owned),
-        ..UsageRequest::default()
-    };
+    let period = UsageParams::new(text);
+    let period = call[3].as_str().into_iter().fold(period, UsageParams::to);
+    let period = call[4].as_str().into_iter().fold(period, UsageParams::step);
+    let period = call[5].as_str().into_iter().fold(period, UsageParams::tz);
     Ok(match method {
         "add" => {
             let time = call[3]
@@ -101,30 +98,34 @@ async fn run(client: &Client, call: &Value) -> Result<Value, Value> {
         }
         "erase" => client.erase(tenant).await.map_err(refused)?.into(),
         "reopen" => client.reopen(tenant).await.map_err(refused)?.into(),
-        "usage" => json!(client.usage(tenant, &period).await.map_err(failed)?),
+        "usage" => json!(client.usage_with(tenant, &period).await.map_err(failed)?),
         "tenants" => all(client.tenants(tenant).page_size(2)).await?,
-        "usage_by_tenant" => all(client.usage_by_tenant(tenant, &period).page_size(2)).await?,
+        "usage_by_tenant" => all(client.usage_by_tenant_with(tenant, &period).page_size(2)).await?,
         "rolling" | "rolling_by_tenant" | "cohorts" => run_on_steps(client, call, &period).await?,
         _ => run_on_meters(client, call).await?,
     })
 }
 
-async fn run_on_steps(
-    client: &Client,
-    call: &Value,
-    period: &UsageRequest,
-) -> Result<Value, Value> {
+async fn run_on_steps(client: &Client, call: &Value, period: &UsageParams) -> Result<Value, Value> {
     let [method, tenant] = [0, 1].map(|at| call[at].as_str().unwrap_or_default());
     let window = call[6].as_u64().unwrap_or_default() as u32;
+    let rolling = period.clone().window(window);
+    // The other clients repeat the window in their answers.
+    let with_window = |mut usage: Value| {
+        usage["window"] = window.into();
+        usage
+    };
     Ok(match method {
-        "cohorts" => json!(client.cohorts(tenant, period).await.map_err(failed)?),
+        "cohorts" => json!(client.cohorts_with(tenant, period).await.map_err(failed)?),
         "rolling" => {
-            let usage = client.rolling_usage(tenant, period, window).await;
-            json!(usage.map_err(failed)?)
+            let usage = client.usage_with(tenant, &rolling).await;
+            with_window(json!(usage.map_err(failed)?))
         }
         _ => {
-            let pages = client.rolling_usage_by_tenant(tenant, period, window);
-            all(pages.page_size(2)).await?
+            let pages = client.usage_by_tenant_with(tenant, &rolling);
+            let rows = all(pages.page_size(2)).await?;
+            let rows = rows.as_array().into_iter().flatten().cloned();
+            rows.map(with_window).collect()
         }
     })
 }
@@ -144,18 +145,12 @@ async fn run_on_meters(client: &Client, call: &Value) -> Result<Value, Value> {
         "lookup_reading" => json!(client.lookup_reading(tenant, id).await.map_err(failed)?),
         "meters" => json!(client.meters(tenant).await.map_err(failed)?),
         "meter" => {
-            let usage = match call[2]["of"].as_str() {
-                Some(of) => client.distinct_meter(tenant, &meter(&call[2]), of).await,
-                None => client.meter(tenant, &meter(&call[2])).await,
-            };
+            let usage = client.meter_with(tenant, &meter(&call[2])).await;
             json!(usage.map_err(failed)?)
         }
         "meter_by_tenant" => {
             let at_least = call[2]["at_least"].as_str();
-            let mut pages = match call[2]["of"].as_str() {
-                Some(of) => client.distinct_meter_by_tenant(tenant, at_least, &meter(&call[2]), of),
-                None => client.meter_by_tenant(tenant, at_least, &meter(&call[2])),
-            };
+            let mut pages = client.meter_by_tenant_with(tenant, at_least, &meter(&call[2]));
             let mut rows = Vec::new();
             while let Some(page) = pages.next_page().await.map_err(failed)? {
                 rows.extend(page);
@@ -163,7 +158,7 @@ async fn run_on_meters(client: &Client, call: &Value) -> Result<Value, Value> {
             json!(rows)
         }
         "readings" => {
-            let (mut pages, mut rows) = (client.readings(tenant, &list(&call[2])), Vec::new());
+            let (mut pages, mut rows) = (client.readings_with(tenant, &list(&call[2])), Vec::new());
             while let Some(page) = pages.next_page().await.map_err(failed)? {
                 rows.extend(page);
             }
@@ -247,42 +242,50 @@ fn reading(given: &Value) -> Reading {
     reading.revision(text("revision").parse().unwrap_or(0))
 }
 
-fn meter(given: &Value) -> MeterRequest {
-    let text = |name: &str| given[name].as_str().map(str::to_owned);
+fn filters(given: &Value) -> impl Iterator<Item = (&String, &str)> {
     let filters = given["where"].as_object().into_iter().flatten();
-    let filters = filters.flat_map(|(name, any)| {
+    filters.flat_map(|(name, any)| {
         let any = any.as_array().into_iter().flatten();
-        any.map(move |value| (name.clone(), value.as_str().unwrap_or_default().to_owned()))
-    });
-    MeterRequest {
-        meter: text("meter").unwrap_or_default(),
-        period: UsageRequest {
-            from: text("from").unwrap_or_default(),
-            to: text("to"),
-            step: text("step"),
-            // With `of`, the client supplies this measure.
-            measure: text("measure").filter(|name| name != "distinct" || text("of").is_none()),
-            ..UsageRequest::default()
-        },
-        by: texts(&given["by"]).map(str::to_owned).collect(),
-        filters: filters.collect(),
-        limit: given.get("page_size").is_none().then_some(2),
-    }
+        any.map(move |value| (name, value.as_str().unwrap_or_default()))
+    })
 }
 
-fn list(given: &Value) -> ReadingsRequest {
-    let text = |name: &str| given[name].as_str().map(str::to_owned);
-    let MeterRequest { filters, limit, .. } = meter(given);
-    ReadingsRequest {
-        from: text("from"),
-        to: text("to"),
-        tz: text("tz"),
-        meters: texts(&given["meter"]).map(str::to_owned).collect(),
-        filters,
-        descending: given["order"] == "desc",
-        limit,
-        ..ReadingsRequest::default()
+/// Pages are tiny, unless the case names a size.
+fn page_size(given: &Value) -> Option<usize> {
+    given.get("page_size").is_none().then_some(2)
+}
+
+fn meter(given: &Value) -> MeterParams {
+    let text = |name: &str| given[name].as_str();
+    let mut period = UsageParams::new(text("from").unwrap_or_default());
+    period = text("to").into_iter().fold(period, UsageParams::to);
+    period = text("step").into_iter().fold(period, UsageParams::step);
+    // With `of`, the client supplies this measure.
+    let measure = text("measure").filter(|name| *name != "distinct" || text("of").is_none());
+    period = measure.into_iter().fold(period, UsageParams::measure);
+    let mut params = MeterParams::new(text("meter").unwrap_or_default(), period);
+    params = text("of").into_iter().fold(params, MeterParams::distinct);
+    params = texts(&given["by"]).fold(params, MeterParams::by);
+    params = filters(given).fold(params, |params, (name, text)| params.filter(name, text));
+    page_size(given)
+        .into_iter()
+        .fold(params, MeterParams::limit)
+}
+
+fn list(given: &Value) -> ReadingsParams {
+    let text = |name: &str| given[name].as_str().into_iter();
+    let mut params = ReadingsParams::default();
+    params = text("from").fold(params, ReadingsParams::start);
+    params = text("to").fold(params, ReadingsParams::to);
+    params = text("tz").fold(params, ReadingsParams::tz);
+    params = texts(&given["meter"]).fold(params, ReadingsParams::meter);
+    params = filters(given).fold(params, |params, (name, text)| params.filter(name, text));
+    if given["order"] == "desc" {
+        params = params.descending();
     }
+    page_size(given)
+        .into_iter()
+        .fold(params, ReadingsParams::limit)
 }
 
 async fn all<T: Serialize>(mut pages: Pages<T>) -> Result<Value, Value> {

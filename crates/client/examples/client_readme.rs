@@ -50,12 +50,15 @@ async fn call_model(client: &Client, id: &str) -> Result<bool, Box<dyn std::erro
     let quota = Limit::sum("tokens", 1000).from("2025-05-01");
     let client = client.with_deadline(Duration::from_secs(5));
     let spent = client.spend(estimate, &[quota]).await;
-    let may_count = match &spent {
-        Ok(outcome) => outcome.may_count,
-        Err(error) => error.may_count,
+    let (may_count, sent) = match &spent {
+        Ok(outcome) => (outcome.may_count, &outcome.reading),
+        Err(error) => (error.may_count, &*error.reading),
     };
     if may_count {
-        client.void_readings("acme", [id]).await?; // or an unserved request may be billed
+        // Cancel the estimate, or it may use up quota although the request is not served.
+        let mut zeros = sent.clone().value("tokens", 0).revision(1);
+        zeros.dimensions.clear();
+        client.add_reading(zeros).await?;
     }
     let outcome = spent?;
     if outcome.admitted {

@@ -8,7 +8,6 @@ use super::error::ClientError;
 use super::params::UsageParams;
 use super::public::PublicClient;
 use super::route::Route;
-use super::usage::UsageRequest;
 
 /// The ids whose earliest time ever is in one bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,26 +49,13 @@ impl PublicClient {
     /// Returns the cohorts of a tenant in a period, which has no `measure` and at most 100 buckets.
     ///
     /// # Errors
-    /// [`ClientError`]; also if the release of the coordinator has no cohorts.
-    pub async fn cohorts(
-        &self,
-        tenant: &str,
-        period: &UsageRequest,
-    ) -> Result<TenantCohorts, ClientError> {
-        self.cohorts_with(tenant, &period.into()).await
-    }
-
-    /// Like [`cohorts`](Self::cohorts), with [`UsageParams`].
-    ///
-    /// # Errors
-    /// As for [`cohorts`](Self::cohorts).
+    /// [`ClientError`].
     pub async fn cohorts_with(
         &self,
         tenant: &str,
         period: &UsageParams,
     ) -> Result<TenantCohorts, ClientError> {
         let route = Route::cohorts(tenant)?;
-        self.scan(&route.target, "GET /items/{tenant}/cohorts", period.query())
-            .await
+        self.scan(&route.target, &period.query()).await
     }
 }

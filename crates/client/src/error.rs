@@ -20,22 +20,13 @@ const REOPENING_TYPE: &str = "urn:headcount:problem:reopening";
 
 /// The type of the problem that refuses a scan.
 const SCAN_TOO_LARGE_TYPE: &str = "urn:headcount:problem:scan-too-large";
-/// Marks the detail of a refused scan. A new field for the problem type would break callers'
-/// patterns.
-const SCAN_TOO_LARGE: &str = "The scan is too large. ";
-
-/// The type of the problem that asks for an upgrade, and what this client adds to its detail.
-const OLDER_COUNTER_TYPE: &str = "urn:headcount:problem:older-counter";
-const OLDER_COUNTER: &str = " (older-counter)";
 
 /// The type of the problem that refuses an expired period.
 const EXPIRED_TYPE: &str = "urn:headcount:problem:expired";
-/// Appended to the detail of that problem, followed by the horizon and a closing parenthesis.
-const EXPIRED_BEFORE: &str = " (expired before ";
 
 /// The prefix of all problem types that a coordinator sends.
 pub(super) const TYPE_PREFIX: &str = "urn:headcount:problem:";
-/// Marks the detail of an error response from a server other than Headcount.
+/// Follows the detail of an error response from a server other than Headcount.
 const FOREIGN: &str = ", in a response that is not from Headcount";
 /// Follows [`FOREIGN`] if that server asks for a password.
 const ASKS_FOR_PASSWORD: &str = ". A proxy asks for basic authentication. If the service needs no \
@@ -45,8 +36,6 @@ const ASKS_FOR_PASSWORD: &str = ". A proxy asks for basic authentication. If the
 /// The error code with which a coordinator rejects basic authentication. Another key would not
 /// help.
 const PASSWORD_SENT: &str = "password-sent";
-/// Occurs in [`ASKS_FOR_PASSWORD`], and in the rejection by releases without [`PASSWORD_SENT`].
-const BASIC: &str = "basic authentication";
 /// The statuses with which a proxy refuses a request for its size, as a coordinator may.
 const TOO_LARGE: [u16; 3] = [413, 414, 431];
 
@@ -104,6 +93,8 @@ pub enum ClientError {
         detail: String,
         /// The errors of items in the response, with the index of their line.
         item_errors: Vec<(usize, String)>,
+        /// What the status does not tell.
+        code: RefusalCode,
     },
     /// The node did not perform the operation that an operator requested.
     #[error("the node did not perform the operation: {0}")]
@@ -113,7 +104,35 @@ pub enum ClientError {
     Unexpected(String),
 }
 
+/// The causes of a [`ClientError::Refused`] that have a remedy of their own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RefusalCode {
+    /// The status says it all.
+    Other,
+    /// The response is not from Headcount.
+    Foreign,
+    /// A proxy asks for basic authentication.
+    PasswordWanted,
+    /// The request has a password in place of an API key.
+    PasswordSent,
+    /// The read has too many events.
+    ScanTooLarge,
+    /// The period begins before this horizon (RFC 3339, UTC).
+    ExpiredBefore(String),
+}
+
 impl ClientError {
+    /// A refusal that has only a status and a detail.
+    pub fn refused(status: u16, detail: String) -> Self {
+        Self::Refused {
+            status,
+            detail,
+            item_errors: Vec::new(),
+            code: RefusalCode::Other,
+        }
+    }
+
     /// Whether the same request may succeed later.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
@@ -125,7 +144,9 @@ impl ClientError {
     #[must_use]
     pub fn is_foreign(&self) -> bool {
         match self {
-            Self::Refused { detail, .. } => detail.contains(FOREIGN),
+            Self::Refused { code, .. } => {
+                matches!(code, RefusalCode::Foreign | RefusalCode::PasswordWanted)
+            }
             _ => matches!(self, Self::Redirected { .. } | Self::Unexpected(_)),
         }
     }
@@ -143,13 +164,7 @@ impl ClientError {
     /// Whether a read of usage was refused because it has too many events.
     #[must_use]
     pub fn is_scan_too_large(&self) -> bool {
-        matches!(self, Self::Refused { detail, .. } if detail.starts_with(SCAN_TOO_LARGE))
-    }
-
-    /// Whether the request needs an upgrade of a node of the cluster.
-    #[must_use]
-    pub fn is_older_counter(&self) -> bool {
-        matches!(self, Self::Unavailable { detail, .. } if detail.contains(OLDER_COUNTER))
+        matches!(self, Self::Refused { code, .. } if *code == RefusalCode::ScanTooLarge)
     }
 
     /// Whether a read or a spend was refused with 410, because its period begins before the
@@ -165,42 +180,33 @@ impl ClientError {
     pub fn expired_before(&self) -> Option<&str> {
         match self {
             Self::Refused {
-                status: 410,
-                detail,
+                code: RefusalCode::ExpiredBefore(horizon),
                 ..
-            } => detail.rsplit_once(EXPIRED_BEFORE)?.1.strip_suffix(')'),
+            } => Some(horizon),
             _ => None,
         }
     }
 
-    /// Appends advice for command-line users to an error's `detail`. The node itself can only name
-    /// the missing header.
+    /// Appends advice for command-line users if another API key may help. The node itself can only
+    /// name the missing header.
     #[must_use]
-    pub fn with_remedy(status: u16, detail: String) -> String {
-        let remedy = match status {
-            401 if detail.contains(BASIC) => return detail,
-            401 => "For this command, set HEADCOUNT_KEY to the key.",
-            403 => {
-                "Set HEADCOUNT_KEY to a key that allows this; headcount key list shows what each \
-                 key may do."
-            }
-            _ => return detail,
-        };
-        format!("{}. {remedy}", detail.trim_end_matches('.'))
-    }
-
-    /// Explains a 404 at a path that releases without events do not have.
-    pub(super) fn needing_events(mut self, path: &str) -> Self {
+    pub fn with_remedy(mut self) -> Self {
         if let Self::Refused {
-            status: 404,
+            status,
             detail,
+            code: RefusalCode::Other | RefusalCode::Foreign,
             ..
         } = &mut self
         {
-            *detail = format!(
-                "the service has no {path}: its release does not count by time yet, so upgrade \
-                 it; or the URL is not that of a coordinator, or a proxy hides the path"
-            );
+            let remedy = match status {
+                401 => "For this command, set HEADCOUNT_KEY to the key.",
+                403 => {
+                    "Set HEADCOUNT_KEY to a key that allows this; headcount key list shows what \
+                     each key may do."
+                }
+                _ => return self,
+            };
+            *detail = format!("{}. {remedy}", detail.trim_end_matches('.'));
         }
         self
     }
@@ -216,7 +222,7 @@ fn advice_for_url(text: &str) -> &'static str {
 }
 
 /// Problem details (RFC 9457), decoded from a response.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct Problem {
     #[serde(default, rename = "type")]
     kind: Option<String>,
@@ -252,50 +258,44 @@ pub(super) fn refusal(status: u16, reason: &str, headers: &HeaderMap, body: &[u8
         };
     }
     let problem: Problem = serde_json::from_slice(body).unwrap_or_else(|_| Problem {
-        kind: None,
-        code: serde_json::Value::Null,
         detail: reason.to_owned(),
-        errors: Vec::new(),
-        request_id: None,
-        expired_before: None,
+        ..Problem::default()
     });
-    let mut detail = match problem.request_id {
+    let detail = match problem.request_id {
         Some(id) => format!("{} (request {id})", problem.detail),
         None => problem.detail,
     };
-    if problem.kind.as_deref() == Some(SCAN_TOO_LARGE_TYPE) {
-        detail.insert_str(0, SCAN_TOO_LARGE);
-    } else if problem.kind.as_deref() == Some(OLDER_COUNTER_TYPE) {
-        detail += OLDER_COUNTER;
-    } else if problem.kind.as_deref() == Some(EXPIRED_TYPE)
-        && let Some(horizon) = &problem.expired_before
-    {
-        detail.extend([EXPIRED_BEFORE, horizon, ")"]);
-    }
-    let is_reopening = problem.kind.as_deref() == Some(REOPENING_TYPE);
-    if status >= 500 || TRY_AGAIN.contains(&status) || is_reopening {
+    let kind = problem.kind.unwrap_or_default();
+    if status >= 500 || TRY_AGAIN.contains(&status) || kind == REOPENING_TYPE {
         return ClientError::Unavailable {
             status,
             detail,
             retry_after: retry_after(headers, SystemTime::now()),
         };
     }
-    let is_ours = problem
-        .kind
-        .is_some_and(|kind| kind.starts_with(TYPE_PREFIX));
-    if !is_ours && !TOO_LARGE.contains(&status) {
-        detail += FOREIGN;
-        if status == 401 && asks_for_password(headers) {
-            detail += ASKS_FOR_PASSWORD;
+    let is_foreign = !kind.starts_with(TYPE_PREFIX) && !TOO_LARGE.contains(&status);
+    let (code, detail) = match (kind.as_str(), problem.expired_before) {
+        (SCAN_TOO_LARGE_TYPE, _) => (
+            RefusalCode::ScanTooLarge,
+            format!("The scan is too large. {detail}"),
+        ),
+        (EXPIRED_TYPE, Some(horizon)) => {
+            let detail = format!("{detail} (expired before {horizon})");
+            (RefusalCode::ExpiredBefore(horizon), detail)
         }
-    }
-    if problem.code != PASSWORD_SENT {
-        detail = ClientError::with_remedy(status, detail);
-    }
+        _ if is_foreign && status == 401 && asks_for_password(headers) => (
+            RefusalCode::PasswordWanted,
+            detail + FOREIGN + ASKS_FOR_PASSWORD,
+        ),
+        _ if is_foreign => (RefusalCode::Foreign, detail + FOREIGN),
+        _ if problem.code == PASSWORD_SENT => (RefusalCode::PasswordSent, detail),
+        _ => (RefusalCode::Other, detail),
+    };
     ClientError::Refused {
         status,
         detail,
         item_errors: by_index(problem.errors),
+        code,
     }
 }
 
@@ -363,7 +363,7 @@ mod tests {
         for (code, advises_a_key) in [(Some(PASSWORD_SENT), false), (None, true)] {
             let kind = format!("{TYPE_PREFIX}key-required");
             let body = serde_json::json!({"type": kind, "detail": "No.", "code": code}).to_string();
-            let error = refusal(401, "", &HeaderMap::new(), body.as_bytes());
+            let error = refusal(401, "", &HeaderMap::new(), body.as_bytes()).with_remedy();
             assert_eq!(error.to_string().contains("HEADCOUNT_KEY"), advises_a_key);
         }
     }

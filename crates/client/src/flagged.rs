@@ -40,7 +40,7 @@ impl PublicClient {
     /// Returns what was wrong with recent posts to this coordinator, the worst first.
     ///
     /// # Errors
-    /// [`ClientError`]; also if the release of the coordinator does not report it.
+    /// [`ClientError`].
     pub async fn flagged(&self) -> Result<Vec<FlaggedItems>, ClientError> {
         let request = self.http.get(endpoint(&self.base, "flagged")?);
         Ok(self.ask::<Listed>(request).await?.flagged)

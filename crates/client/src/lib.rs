@@ -3,8 +3,7 @@
 //! Invariant: an unknown outcome is never reported as success, and every error says whether the
 //! request can be retried.
 //!
-//! A read whose name ends in `_with` takes a builder such as [`MeterParams`]. Only the builders get
-//! new parameters. The other reads take structs such as [`MeterRequest`], which keep working.
+//! A read whose name ends in `_with` takes a builder such as [`MeterParams`].
 
 mod addresses;
 mod batching;
@@ -17,7 +16,6 @@ mod node_url;
 mod params;
 mod post;
 mod public;
-mod rankings;
 mod reading;
 mod reading_list;
 mod retention;
@@ -26,6 +24,7 @@ mod route;
 mod spend;
 mod taking_back;
 mod tenants;
+mod total;
 mod usage;
 mod void_lookups;
 mod wrong_protocol;
@@ -35,27 +34,26 @@ pub use batching::{
     MeterValue, Options, Pages, ReadError, ReadingLookup, ReadingPages,
 };
 pub use cohorts::{Cohort, TenantCohorts};
-pub use error::ClientError;
+pub use error::{ClientError, RefusalCode};
 pub use flagged::FlaggedItems;
-pub use meters::{
-    MeterBucket, MeterGroup, MeterNames, MeterPage, MeterRequest, MeterTenants, MeterUsage,
-};
+pub use headcount_model::PostKind;
+pub use meters::{MeterBucket, MeterGroup, MeterNames, MeterPage, MeterTenants, MeterUsage};
 pub use node_url::{NodeUrl, build_client};
 pub use params::{CountsParams, MeterParams, ReadingsParams, TenantsParams, UsageParams};
 pub use post::{FailedPost, Misses, PostOutcome, ReadingsOutcome};
 pub use public::{
-    CounterFigures, CounterStatus, CountsRequest, Growth, HealthCheck, Nodes, PublicClient,
-    SpendLockHolder, TenantCount, TenantGrowth,
+    CounterStatus, Growth, HealthCheck, Nodes, PublicClient, SpendLockHolder, TenantCount,
+    TenantGrowth,
 };
-pub use rankings::{MeterTotal, Ranking};
 pub use reading::Reading;
-pub use reading_list::{ListedReading, ReadingsPage, ReadingsRequest};
+pub use reading_list::{ListedReading, ReadingsPage};
 pub use retention::Horizon;
 pub use retries::Retries;
 pub use spend::{Limit, LimitState, SpendError, SpendOutcome};
 pub use taking_back::{CounterPurge, ErasurePreview, PurgeStatus};
-pub use tenants::{TenantsPage, TenantsRequest};
-pub use usage::{Bucket, Rolling, TenantUsage, UsagePage, UsagePageRequest, UsageRequest};
+pub use tenants::TenantsPage;
+pub use total::MeterTotal;
+pub use usage::{Bucket, TenantUsage, UsagePage, UsagePageRequest};
 pub use void_lookups::{ItemLookup, ItemToVoid};
 
 /// Returns the root cause of an error, which says more than that a request failed.

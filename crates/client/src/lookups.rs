@@ -27,7 +27,7 @@ impl PublicClient {
     /// Returns the meters of all tenants that begin with `prefix`, by a strong read.
     ///
     /// # Errors
-    /// [`ReadError`]. A list that the service has cut short is inexact. Release 0.5 answers 404.
+    /// [`ReadError`]. A list that the service has cut short is inexact.
     pub async fn all_meters(
         &self,
         prefix: &str,
@@ -65,14 +65,28 @@ impl PublicClient {
     /// which many proxies limit to 8 KiB.
     ///
     /// # Errors
-    /// [`ClientError`]. Release 0.5 answers 404.
+    /// [`ClientError`].
     pub async fn lookup_readings(
         &self,
         tenant: &str,
         ids: &[&str],
     ) -> Result<Vec<ReadingLookup>, ClientError> {
+        self.lookup_readings_in(tenant, ids, &[]).await
+    }
+
+    /// Like [`Self::lookup_readings`], but omits all other meters if there are any `meters`.
+    ///
+    /// # Errors
+    /// [`ClientError`]. Release 0.10 refuses `meters` with 400.
+    pub async fn lookup_readings_in(
+        &self,
+        tenant: &str,
+        ids: &[&str],
+        meters: &[&str],
+    ) -> Result<Vec<ReadingLookup>, ClientError> {
         let mut query = vec![STRONG, ("tenant", tenant)];
         query.extend(ids.iter().map(|id| ("id", *id)));
+        query.extend(meters.iter().map(|meter| ("meter", *meter)));
         let get = self.http.get(endpoint(&self.base, "readings/by-id")?);
         let ById { readings } = self.ask(get.query(&query)).await?;
         let incomplete = || ClientError::Unexpected("it lacks some of the ids".to_owned());

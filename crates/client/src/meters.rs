@@ -5,18 +5,11 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::error::ClientError;
-use super::params::MeterParams;
+use super::params::{MeterParams, Query};
 use super::public::{PublicClient, endpoint};
-use super::reading::check_name;
-use super::route::{Route, explain};
-use super::usage::{Query, USAGE_TIMEOUT, UsageRequest};
-
-/// The greatest `limit` of a meter and of a list. Each page of groups scans the whole period, so
-/// pages should be few. The service makes them smaller if its memory requires that.
-pub(super) const PAGE_LIMIT_MAX: usize = 10_000;
+use super::route::Route;
 
 /// A meter of a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,24 +18,6 @@ pub struct MeterNames {
     pub meter: String,
     /// The names of the dimensions of its readings.
     pub dimensions: Vec<String>,
-}
-
-/// A query of one meter. Converts into [`MeterParams`].
-#[derive(Debug, Clone, Default)]
-pub struct MeterRequest {
-    /// The meter's name.
-    pub meter: String,
-    /// The period, between any instants. Its `measure` is `sum`, `count`, `max`, `latest` or
-    /// `digest` here; `sum` if absent. For `distinct`, see
-    /// [`Client::distinct_meter`](crate::Client::distinct_meter).
-    pub period: UsageRequest,
-    /// The dimensions to group by.
-    pub by: Vec<String>,
-    /// Names of dimensions with their texts: OR within a name, AND between names. An empty text
-    /// asks for a missing dimension.
-    pub filters: Vec<(String, String)>,
-    /// Maximum number of tenants, and of groups, in a page; as many as possible if absent.
-    pub limit: Option<usize>,
 }
 
 /// The tenants that a meter query covers.
@@ -71,7 +46,7 @@ pub struct MeterBucket {
     pub value: Option<String>,
 }
 
-/// The readings that agree in the dimensions of [`MeterRequest::by`].
+/// The readings that agree in the dimensions of [`MeterParams::by`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MeterGroup {
@@ -129,8 +104,10 @@ pub(super) struct Meters {
     pub meters: Vec<MeterNames>,
 }
 
+/// The response with a page of all tenants, or of one. It has no `flatten`, which builds a
+/// tree of JSON values. That costs more than all else that a command does with the page.
 #[derive(Deserialize)]
-struct Head {
+pub(super) struct PageAnswer {
     meter: String,
     tz: String,
     next_cursor: Option<String>,
@@ -139,13 +116,42 @@ struct Head {
     missing_partitions: Vec<u16>,
     #[serde(default)]
     warnings: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct Continued {
-    tenant: String,
+    tenants: Option<Vec<Row>>,
+    // The response for one tenant has the fields of a row instead.
+    tenant: Option<String>,
+    total: Option<String>,
+    buckets: Option<Vec<MeterBucket>>,
     #[serde(default)]
     groups: Vec<MeterGroup>,
+    #[serde(default)]
+    erased: bool,
+}
+
+/// A tenant of a page. One that continues needs no buckets.
+#[derive(Deserialize)]
+struct Row {
+    tenant: String,
+    #[serde(default)]
+    continued: bool,
+    total: Option<String>,
+    buckets: Option<Vec<MeterBucket>>,
+    #[serde(default)]
+    groups: Vec<MeterGroup>,
+    #[serde(default)]
+    erased: bool,
+}
+
+impl Row {
+    fn into_usage(self, warnings: &[String]) -> Option<MeterUsage> {
+        Some(MeterUsage {
+            tenant: self.tenant,
+            total: self.total,
+            buckets: self.buckets?,
+            groups: self.groups,
+            erased: self.erased,
+            warnings: warnings.to_vec(),
+        })
+    }
 }
 
 impl PublicClient {
@@ -153,49 +159,18 @@ impl PublicClient {
     /// unlike [`Client::meters`](crate::Client::meters), this takes an answer that is not exact.
     ///
     /// # Errors
-    /// [`ClientError`]; also if the release of the coordinator has no readings.
+    /// [`ClientError`].
     pub async fn meters(&self, tenant: &str) -> Result<Vec<MeterNames>, ClientError> {
         let route = Route::meters(tenant)?;
         let request = self.http.get(endpoint(&self.base, &route.target)?);
-        let asked = self.ask::<Meters>(request).await;
-        Ok(asked.map_err(|error| explain(&route.target, error))?.meters)
+        Ok(self.ask::<Meters>(request).await?.meters)
     }
 
     /// Returns the page of a meter at `cursor`, or the first page. Pass the same `to` for every
     /// page, because the default advances every quarter of an hour.
     ///
     /// # Errors
-    /// [`ClientError`]; also if the release of the coordinator has no readings.
-    pub async fn meter_page(
-        &self,
-        tenants: &MeterTenants,
-        request: &MeterRequest,
-        cursor: Option<&str>,
-    ) -> Result<MeterPage, ClientError> {
-        self.meter_page_with(tenants, &request.into(), cursor).await
-    }
-
-    /// Like [`meter_page`](Self::meter_page), but counts the distinct values of the dimension `of`.
-    /// The request's `measure` must be absent or `distinct`.
-    ///
-    /// # Errors
-    /// [`ClientError`]; also if a tenant has more values than the service's limit.
-    pub async fn distinct_meter_page(
-        &self,
-        tenants: &MeterTenants,
-        request: &MeterRequest,
-        of: &str,
-        cursor: Option<&str>,
-    ) -> Result<MeterPage, ClientError> {
-        let params = MeterParams::from(request).distinct(of);
-        self.meter_page_with(tenants, &params, cursor).await
-    }
-
-    /// Like [`meter_page`](Self::meter_page), with [`MeterParams`], which can also count distinct
-    /// values and rank.
-    ///
-    /// # Errors
-    /// As for [`meter_page`](Self::meter_page).
+    /// [`ClientError`].
     pub async fn meter_page_with(
         &self,
         tenants: &MeterTenants,
@@ -203,28 +178,19 @@ impl PublicClient {
         cursor: Option<&str>,
     ) -> Result<MeterPage, ClientError> {
         let (target, query) = params.target(tenants, cursor)?;
-        params.page(tenants, cursor, &self.get_meter(&target, &query).await?)
-    }
-
-    pub(super) async fn get_meter(
-        &self,
-        target: &str,
-        query: &Query,
-    ) -> Result<Value, ClientError> {
-        let get = self.http.get(endpoint(&self.base, target)?).query(query);
-        let asked = self.ask(get.timeout(USAGE_TIMEOUT)).await;
-        asked.map_err(|error| explain(target, error))
-    }
-}
-
-impl MeterRequest {
-    /// Pins an open-ended period to the end that `page` used.
-    pub fn keep_period_of(&mut self, page: &MeterPage) {
-        page.pin(&mut self.period.to);
+        params.page(tenants, cursor, self.scan(&target, &query).await?)
     }
 }
 
 impl MeterParams {
+    /// Pins an open-ended period to the end that `page` used.
+    pub fn keep_period_of(&mut self, page: &MeterPage) {
+        let first = page.tenants.first();
+        if let Some(last) = first.and_then(|tenant| tenant.buckets.last()) {
+            self.period.to.get_or_insert_with(|| last.to.clone());
+        }
+    }
+
     /// The target and the parameters of the page of `tenants` at `cursor`.
     pub(super) fn target(
         &self,
@@ -255,53 +221,36 @@ impl MeterParams {
         &self,
         tenants: &MeterTenants,
         cursor: Option<&str>,
-        answer: &Value,
+        answer: PageAnswer,
     ) -> Result<MeterPage, ClientError> {
         let unexpected = |why: &str| ClientError::Unexpected(why.to_owned());
-        let malformed = |error: serde_json::Error| unexpected(&error.to_string());
-        let head = Head::deserialize(answer).map_err(malformed)?;
-        self.check_meter(&head.meter)?;
-        check_cursor_moves(cursor, head.next_cursor.as_deref())?;
-        let (rows, is_continued) = match (tenants, answer["tenants"].as_array()) {
-            (MeterTenants::One(_), _) => (std::slice::from_ref(answer), cursor.is_some()),
-            (_, Some(rows)) => (&rows[..], answer["tenants"][0]["continued"] == true),
-            (_, None) => return Err(unexpected("it has no tenants")),
+        self.check_meter(&answer.meter)?;
+        check_cursor_moves(cursor, answer.next_cursor.as_deref())?;
+        let rows = match (tenants, answer.tenant, answer.tenants) {
+            (MeterTenants::One(_), Some(tenant), _) => vec![Row {
+                tenant,
+                continued: cursor.is_some(),
+                total: answer.total,
+                buckets: answer.buckets,
+                groups: answer.groups,
+                erased: answer.erased,
+            }],
+            (MeterTenants::All { .. }, _, Some(rows)) => rows,
+            _ => return Err(unexpected("it has no tenants")),
         };
-        let mut rows = rows.iter();
-        let continued = is_continued.then(|| rows.next()).flatten();
-        let continued = continued.map(Continued::deserialize).transpose();
-        let tenants = rows.map(|row| {
-            let warnings = head.warnings.clone();
-            MeterUsage::deserialize(row).map(|usage| MeterUsage { warnings, ..usage })
-        });
-        let tenants = tenants.collect::<Result<_, _>>().map_err(malformed)?;
+        let mut rows = rows.into_iter().peekable();
+        let continued = rows.next_if(|row| row.continued);
+        let tenants: Option<_> = rows.map(|row| row.into_usage(&answer.warnings)).collect();
         Ok(MeterPage {
-            tz: head.tz,
-            continued: (continued.map_err(malformed)?).map(|rest| (rest.tenant, rest.groups)),
-            tenants,
-            next_cursor: head.next_cursor,
-            exact: head.exact,
-            missing_partitions: head.missing_partitions,
-            warnings: head.warnings,
+            tz: answer.tz,
+            continued: continued.map(|row| (row.tenant, row.groups)),
+            tenants: tenants.ok_or_else(|| unexpected("a tenant has no buckets"))?,
+            next_cursor: answer.next_cursor,
+            exact: answer.exact,
+            missing_partitions: answer.missing_partitions,
+            warnings: answer.warnings,
         })
     }
-}
-
-/// Validates meter and dimension names. A comma or colon would change the query's meaning.
-pub(super) fn check_names<'n>(
-    mut names: impl Iterator<Item = &'n String>,
-) -> Result<(), ClientError> {
-    let checked = names.try_for_each(|name| check_name(name));
-    checked.map_err(|detail| ClientError::Refused {
-        status: 400,
-        detail,
-        item_errors: Vec::new(),
-    })
-}
-
-pub(super) fn where_params(filters: &[(String, String)]) -> Query {
-    let param = |(name, text): &(String, String)| ("where", format!("{name}:{text}"));
-    filters.iter().map(param).collect()
 }
 
 /// Checks that the next cursor differs from the requested one. Cursors are opaque, so their order
@@ -320,14 +269,6 @@ pub(super) fn check_cursor_moves(
 }
 
 impl MeterPage {
-    /// Sets an absent `end` of a period to the end that this page used.
-    pub(super) fn pin(&self, end: &mut Option<String>) {
-        let first = self.tenants.first();
-        if let Some(last) = first.and_then(|tenant| tenant.buckets.last()) {
-            end.get_or_insert_with(|| last.to.clone());
-        }
-    }
-
     /// Checks that continued groups belong to `last`, the last tenant of the earlier pages.
     ///
     /// # Errors

@@ -209,6 +209,7 @@ mod tests {
         let live = TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let addresses = [silent, live.local_addr().expect("an address")];
 
+        #[expect(deprecated, reason = "ring builds much faster than aws-lc-rs")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let url = NodeUrl::parse("http://two.localhost").expect("a URL");
         let client = build_client(|| url.client().resolve_to_addrs("two.localhost", &addresses));

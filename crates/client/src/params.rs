@@ -1,15 +1,27 @@
 //! The parameters of reads, as builders, and the query strings that they become.
 //!
-//! Invariant: the fields are private, so a new parameter breaks no program. A read that takes a
-//! struct such as `MeterRequest` converts it into its builder, so both send the same request.
+//! Invariant: the fields are private, so a new parameter breaks no program.
 
 use super::error::ClientError;
-use super::meters::{MeterPage, MeterRequest, PAGE_LIMIT_MAX, check_names, where_params};
-use super::public::CountsRequest;
-use super::rankings::Ranking;
-use super::reading_list::ReadingsRequest;
-use super::tenants::TenantsRequest;
-use super::usage::{Query, UsageRequest};
+use super::reading::check_name;
+
+/// The greatest `limit` of a meter and of a list. Each page of groups scans the whole period, so
+/// pages should be few. The service makes them smaller if its memory requires that.
+const PAGE_LIMIT_MAX: usize = 10_000;
+
+/// The parameters of a read. A name may repeat.
+pub(super) type Query = Vec<(&'static str, String)>;
+
+/// Validates meter and dimension names. A comma or colon would change the query's meaning.
+fn check_names<'n>(mut names: impl Iterator<Item = &'n String>) -> Result<(), ClientError> {
+    let checked = names.try_for_each(|name| check_name(name));
+    checked.map_err(|detail| ClientError::refused(400, detail))
+}
+
+pub(super) fn where_params(filters: &[(String, String)]) -> Query {
+    let param = |(name, text): &(String, String)| ("where", format!("{name}:{text}"));
+    filters.iter().map(param).collect()
+}
 
 /// The parameters that have a value.
 fn given<const N: usize>(params: [(&'static str, Option<String>); N]) -> Query {
@@ -27,50 +39,53 @@ fn given<const N: usize>(params: [(&'static str, Option<String>); N]) -> Query {
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct UsageParams {
-    base: UsageRequest,
+    from: String,
+    pub(super) to: Option<String>,
+    step: Option<String>,
+    tz: Option<String>,
+    measure: Option<String>,
+    consistency: Option<String>,
+    after: Option<String>,
     window: Option<u32>,
-}
-
-impl From<&UsageRequest> for UsageParams {
-    fn from(request: &UsageRequest) -> Self {
-        Self {
-            base: request.clone(),
-            window: None,
-        }
-    }
 }
 
 impl UsageParams {
     /// A period that begins at `from`: a date in the time zone, or an instant.
     pub fn new(from: impl Into<String>) -> Self {
-        Self::from(&UsageRequest {
+        Self {
             from: from.into(),
-            ..UsageRequest::default()
-        })
+            to: None,
+            step: None,
+            tz: None,
+            measure: None,
+            consistency: None,
+            after: None,
+            window: None,
+        }
     }
 
     /// Sets the exclusive end; by default the end of the current quarter-hour.
     pub fn to(mut self, end: impl Into<String>) -> Self {
-        self.base.to = Some(end.into());
+        self.to = Some(end.into());
         self
     }
 
     /// Divides the period into buckets: `15m`, `hour`, `day`, `week`, `month` or `year`.
     pub fn step(mut self, step: impl Into<String>) -> Self {
-        self.base.step = Some(step.into());
+        self.step = Some(step.into());
         self
     }
 
     /// Sets an IANA time zone; by default the offset of the beginning, or else UTC.
     pub fn tz(mut self, zone: impl Into<String>) -> Self {
-        self.base.tz = Some(zone.into());
+        self.tz = Some(zone.into());
         self
     }
 
     /// Sets the measure: `distinct` (the default) or `new` for ids; `sum` (the default), `count`,
     /// `max`, `latest` or `digest` for a meter.
     pub fn measure(mut self, measure: impl Into<String>) -> Self {
-        self.base.measure = Some(measure.into());
+        self.measure = Some(measure.into());
         self
     }
 
@@ -83,26 +98,25 @@ impl UsageParams {
 
     /// Sets `session`, `strong` or `eventual` instead of the coordinator's default.
     pub fn consistency(mut self, consistency: impl Into<String>) -> Self {
-        self.base.consistency = Some(consistency.into());
+        self.consistency = Some(consistency.into());
         self
     }
 
     /// Sets a token that the answer must cover to be exact.
     pub fn after(mut self, token: impl Into<String>) -> Self {
-        self.base.after = Some(token.into());
+        self.after = Some(token.into());
         self
     }
 
     pub(super) fn query(&self) -> Query {
-        let base = self.base.clone();
         given([
-            ("from", Some(base.from)),
-            ("to", base.to),
-            ("step", base.step),
-            ("tz", base.tz),
-            ("measure", base.measure),
-            ("consistency", base.consistency),
-            ("after", base.after),
+            ("from", Some(self.from.clone())),
+            ("to", self.to.clone()),
+            ("step", self.step.clone()),
+            ("tz", self.tz.clone()),
+            ("measure", self.measure.clone()),
+            ("consistency", self.consistency.clone()),
+            ("after", self.after.clone()),
             ("window", self.window.map(|steps| steps.to_string())),
         ])
     }
@@ -122,23 +136,12 @@ impl UsageParams {
 #[must_use]
 pub struct MeterParams {
     pub(super) meter: String,
-    period: UsageParams,
+    pub(super) period: UsageParams,
     by: Vec<String>,
     filters: Vec<(String, String)>,
     limit: Option<usize>,
     of: Option<String>,
     top: Option<usize>,
-}
-
-impl From<&MeterRequest> for MeterParams {
-    fn from(request: &MeterRequest) -> Self {
-        Self {
-            by: request.by.clone(),
-            filters: request.filters.clone(),
-            limit: request.limit,
-            ..Self::new(&request.meter, (&request.period).into())
-        }
-    }
 }
 
 impl MeterParams {
@@ -189,30 +192,11 @@ impl MeterParams {
         self
     }
 
-    /// Pins an open-ended period to the end that `page` used.
-    pub fn keep_period_of(&mut self, page: &MeterPage) {
-        page.pin(&mut self.period.base.to);
-    }
-
-    pub(super) fn ranked(request: &MeterRequest, ranking: &Ranking) -> Self {
-        Self {
-            of: ranking.of.clone(),
-            ..Self::from(request).top(ranking.top)
-        }
-    }
-
-    pub(super) fn with_top(request: &MeterRequest, top: Option<usize>) -> Self {
-        Self {
-            top,
-            ..request.into()
-        }
-    }
-
     /// The parameters that pages, rankings and totals have in common.
     pub(super) fn query(&self) -> Result<Query, ClientError> {
         let filtered = self.filters.iter().map(|(name, _)| name);
         check_names(self.by.iter().chain([&self.meter]).chain(filtered))?;
-        let implies_distinct = self.of.is_some() && self.period.base.measure.is_none();
+        let implies_distinct = self.of.is_some() && self.period.measure.is_none();
         let mut query = self.period.query();
         query.extend(given([
             ("measure", implies_distinct.then(|| "distinct".to_owned())),
@@ -240,93 +224,92 @@ impl MeterParams {
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct ReadingsParams {
-    base: ReadingsRequest,
-}
-
-impl From<&ReadingsRequest> for ReadingsParams {
-    fn from(request: &ReadingsRequest) -> Self {
-        Self {
-            base: request.clone(),
-        }
-    }
+    from: Option<String>,
+    to: Option<String>,
+    tz: Option<String>,
+    meters: Vec<String>,
+    filters: Vec<(String, String)>,
+    descending: bool,
+    limit: Option<usize>,
+    consistency: Option<String>,
+    after: Option<String>,
 }
 
 impl ReadingsParams {
     /// Sets the beginning, the API's `from`: a date in the time zone, or any instant.
     pub fn start(mut self, start: impl Into<String>) -> Self {
-        self.base.from = Some(start.into());
+        self.from = Some(start.into());
         self
     }
 
     /// Sets the exclusive end. With a beginning, the default is the end of the quarter-hour in
     /// which a page is read.
     pub fn to(mut self, end: impl Into<String>) -> Self {
-        self.base.to = Some(end.into());
+        self.to = Some(end.into());
         self
     }
 
     /// Sets the IANA time zone of the beginning and the end.
     pub fn tz(mut self, zone: impl Into<String>) -> Self {
-        self.base.tz = Some(zone.into());
+        self.tz = Some(zone.into());
         self
     }
 
     /// Adds a meter. Only readings with a value in one of the added meters are listed, and only
     /// with those values.
     pub fn meter(mut self, meter: impl Into<String>) -> Self {
-        self.base.meters.push(meter.into());
+        self.meters.push(meter.into());
         self
     }
 
     /// Selects readings whose dimension has this text: OR within a name, AND between names. An
     /// empty text asks for a missing dimension.
     pub fn filter(mut self, name: impl Into<String>, text: impl Into<String>) -> Self {
-        self.base.filters.push((name.into(), text.into()));
+        self.filters.push((name.into(), text.into()));
         self
     }
 
     /// Lists the newest first.
     pub fn descending(mut self) -> Self {
-        self.base.descending = true;
+        self.descending = true;
         self
     }
 
     /// Sets the maximum number of entries in a page; by default 10,000.
     pub fn limit(mut self, entries: usize) -> Self {
-        self.base.limit = Some(entries);
+        self.limit = Some(entries);
         self
     }
 
     /// Sets `session`, `strong` or `eventual` instead of the coordinator's default.
     pub fn consistency(mut self, consistency: impl Into<String>) -> Self {
-        self.base.consistency = Some(consistency.into());
+        self.consistency = Some(consistency.into());
         self
     }
 
     /// Sets a token that the answer must cover to be exact.
     pub fn after(mut self, token: impl Into<String>) -> Self {
-        self.base.after = Some(token.into());
+        self.after = Some(token.into());
         self
     }
 
     pub(super) fn query(&self, cursor: Option<&str>) -> Result<Query, ClientError> {
-        let base = self.base.clone();
-        let dimensions = base.filters.iter().map(|(name, _)| name);
-        check_names(base.meters.iter().chain(dimensions))?;
-        let order = if base.descending { "desc" } else { "asc" };
-        let limit = base.limit.unwrap_or(PAGE_LIMIT_MAX);
+        let dimensions = self.filters.iter().map(|(name, _)| name);
+        check_names(self.meters.iter().chain(dimensions))?;
+        let order = if self.descending { "desc" } else { "asc" };
+        let limit = self.limit.unwrap_or(PAGE_LIMIT_MAX);
         let mut query = given([
             ("order", Some(order.to_owned())),
             ("limit", Some(limit.to_string())),
-            ("from", base.from),
-            ("to", base.to),
-            ("tz", base.tz),
-            ("consistency", base.consistency),
-            ("after", base.after),
+            ("from", self.from.clone()),
+            ("to", self.to.clone()),
+            ("tz", self.tz.clone()),
+            ("consistency", self.consistency.clone()),
+            ("after", self.after.clone()),
             ("cursor", cursor.map(str::to_owned)),
         ]);
-        query.extend(base.meters.into_iter().map(|meter| ("meter", meter)));
-        query.extend(where_params(&base.filters));
+        query.extend(self.meters.iter().map(|meter| ("meter", meter.clone())));
+        query.extend(where_params(&self.filters));
         Ok(query)
     }
 }
@@ -335,56 +318,51 @@ impl ReadingsParams {
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct TenantsParams {
-    pub(super) base: TenantsRequest,
-}
-
-impl From<&TenantsRequest> for TenantsParams {
-    fn from(request: &TenantsRequest) -> Self {
-        Self {
-            base: request.clone(),
-        }
-    }
+    prefix: Option<String>,
+    pub(super) cursor: Option<String>,
+    limit: Option<usize>,
+    consistency: Option<String>,
+    after: Option<String>,
 }
 
 impl TenantsParams {
     /// Lists only the tenants that begin with `prefix`.
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
-        self.base.prefix = Some(prefix.into());
+        self.prefix = Some(prefix.into());
         self
     }
 
     /// Continues at the `next_cursor` of the previous page.
     pub fn cursor(mut self, cursor: impl Into<String>) -> Self {
-        self.base.cursor = Some(cursor.into());
+        self.cursor = Some(cursor.into());
         self
     }
 
     /// Sets the maximum number of tenants instead of the coordinator's default.
     pub fn limit(mut self, tenants: usize) -> Self {
-        self.base.limit = Some(tenants);
+        self.limit = Some(tenants);
         self
     }
 
     /// Sets `session`, `strong` or `eventual` instead of the coordinator's default.
     pub fn consistency(mut self, consistency: impl Into<String>) -> Self {
-        self.base.consistency = Some(consistency.into());
+        self.consistency = Some(consistency.into());
         self
     }
 
     /// Sets a token that the answer must cover to be exact.
     pub fn after(mut self, token: impl Into<String>) -> Self {
-        self.base.after = Some(token.into());
+        self.after = Some(token.into());
         self
     }
 
     pub(super) fn query(&self) -> Query {
-        let base = self.base.clone();
         given([
-            ("prefix", base.prefix),
-            ("cursor", base.cursor),
-            ("limit", base.limit.map(|tenants| tenants.to_string())),
-            ("consistency", base.consistency),
-            ("after", base.after),
+            ("prefix", self.prefix.clone()),
+            ("cursor", self.cursor.clone()),
+            ("limit", self.limit.map(|tenants| tenants.to_string())),
+            ("consistency", self.consistency.clone()),
+            ("after", self.after.clone()),
         ])
     }
 }
@@ -393,36 +371,30 @@ impl TenantsParams {
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct CountsParams {
-    pub(super) base: CountsRequest,
-}
-
-impl From<&CountsRequest> for CountsParams {
-    fn from(request: &CountsRequest) -> Self {
-        Self {
-            base: request.clone(),
-        }
-    }
+    pub(super) tenants: Vec<String>,
+    consistency: Option<String>,
+    after: Option<String>,
 }
 
 impl CountsParams {
     /// Reads the counts of these tenants.
     pub fn new(tenants: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        let base = CountsRequest {
+        Self {
             tenants: tenants.into_iter().map(Into::into).collect(),
-            ..CountsRequest::default()
-        };
-        Self { base }
+            consistency: None,
+            after: None,
+        }
     }
 
     /// Sets `session`, `strong` or `eventual` instead of the coordinator's default.
     pub fn consistency(mut self, consistency: impl Into<String>) -> Self {
-        self.base.consistency = Some(consistency.into());
+        self.consistency = Some(consistency.into());
         self
     }
 
     /// Sets a token that the answer must cover to be exact.
     pub fn after(mut self, token: impl Into<String>) -> Self {
-        self.base.after = Some(token.into());
+        self.after = Some(token.into());
         self
     }
 
@@ -430,8 +402,8 @@ impl CountsParams {
     pub(super) fn query(&self, some: &[String]) -> Query {
         let mut query = Query::from_iter(some.iter().map(|tenant| ("tenant", tenant.clone())));
         query.extend(given([
-            ("consistency", self.base.consistency.clone()),
-            ("after", self.base.after.clone()),
+            ("consistency", self.consistency.clone()),
+            ("after", self.after.clone()),
         ]));
         query
     }

@@ -1,15 +1,14 @@
-//! Posts items, events and readings.
+//! Posts items, events, readings and voids.
 //!
 //! Invariant: the items of a failed post may count, unless the failure proves that they do not.
 
 use bytes::Bytes;
-use reqwest::Url;
+use headcount_model::PostKind;
 use reqwest::header::CONTENT_TYPE;
 use serde::{Deserialize, Serialize};
 
 use super::error::{ClientError, ItemError, TYPE_PREFIX, by_index, no_answer};
 use super::public::{Answer, PublicClient, endpoint};
-use super::route::explain;
 
 /// The types of 503 with which a coordinator accepts nothing.
 const REJECTIONS: [&str; 7] = [
@@ -97,7 +96,7 @@ impl Accepted {
 
 impl PublicClient {
     /// Posts items in NDJSON. All accepted items are durable. With `partial`, valid items are
-    /// accepted even if others are invalid, if the release of the coordinator supports this.
+    /// accepted even if others are invalid.
     ///
     /// # Errors
     /// [`ClientError`]. After a retryable one, post the same items again.
@@ -116,29 +115,29 @@ impl PublicClient {
     /// # Errors
     /// [`FailedPost`], which also tells whether the items may count.
     pub async fn try_post(&self, body: Bytes, partial: bool) -> Result<PostOutcome, FailedPost> {
-        self.post_to(self.items.clone(), body, partial).await
+        self.post(PostKind::Items, body, partial).await
     }
 
     /// Posts events in NDJSON, which are items with a `time`, as [`Self::try_post`] posts items.
     ///
     /// # Errors
-    /// [`FailedPost`]; also if the release of the coordinator has no events.
+    /// [`FailedPost`].
     pub async fn post_events(&self, body: Bytes, partial: bool) -> Result<PostOutcome, FailedPost> {
-        let url = endpoint(&self.base, "events").map_err(|error| FailedPost {
-            error,
-            may_count: false,
-        })?;
-        let posted = self.post_to(url, body, partial).await;
-        posted.map_err(|failed| FailedPost {
-            error: failed.error.needing_events("POST /events"),
-            ..failed
-        })
+        self.post(PostKind::Events, body, partial).await
+    }
+
+    /// Voids items in NDJSON for ever, as [`Self::try_post`] posts them.
+    ///
+    /// # Errors
+    /// [`FailedPost`], whose `may_count` tells whether the voids may hold.
+    pub async fn post_voids(&self, body: Bytes, partial: bool) -> Result<PostOutcome, FailedPost> {
+        self.post(PostKind::Voids, body, partial).await
     }
 
     /// Posts readings in NDJSON, as [`Self::try_post`] posts items.
     ///
     /// # Errors
-    /// [`FailedPost`]; also if the release of the coordinator has no readings.
+    /// [`FailedPost`].
     pub async fn post_readings(
         &self,
         body: Bytes,
@@ -156,7 +155,7 @@ impl PublicClient {
         body: Bytes,
         partial: bool,
     ) -> Result<ReadingsOutcome, FailedPost> {
-        let accepted = self.post_of_readings("readings", body, partial).await?;
+        let accepted = self.send_post(PostKind::Readings, body, partial).await?;
         Ok(ReadingsOutcome {
             // A service that counts misses omits a count of 0.
             expired: accepted.expired.or(accepted.conflicting.and(Some(0))),
@@ -173,42 +172,33 @@ impl PublicClient {
         body: Bytes,
         partial: bool,
     ) -> Result<PostOutcome, FailedPost> {
-        let posted = self.post_of_readings("readings/voids", body, partial).await;
-        posted.map(Accepted::outcome)
+        self.post(PostKind::ReadingVoids, body, partial).await
     }
 
-    async fn post_of_readings(
+    /// Posts NDJSON of any kind, as [`Self::try_post`] posts items.
+    ///
+    /// # Errors
+    /// [`FailedPost`].
+    pub async fn post(
         &self,
-        path: &str,
-        body: Bytes,
-        partial: bool,
-    ) -> Result<Accepted, FailedPost> {
-        let url = endpoint(&self.base, path).map_err(|error| FailedPost {
-            error,
-            may_count: false,
-        })?;
-        let posted = self.send_post(url, body, partial).await;
-        posted.map_err(|failed| FailedPost {
-            error: explain(path, failed.error),
-            ..failed
-        })
-    }
-
-    pub(super) async fn post_to(
-        &self,
-        url: Url,
+        kind: PostKind,
         body: Bytes,
         partial: bool,
     ) -> Result<PostOutcome, FailedPost> {
-        Ok(self.send_post(url, body, partial).await?.outcome())
+        Ok(self.send_post(kind, body, partial).await?.outcome())
     }
 
     async fn send_post(
         &self,
-        url: Url,
+        kind: PostKind,
         body: Bytes,
         partial: bool,
     ) -> Result<Accepted, FailedPost> {
+        let path = kind.path().trim_start_matches('/');
+        let url = endpoint(&self.base, path).map_err(|error| FailedPost {
+            error,
+            may_count: false,
+        })?;
         let request = self.http.post(url).body(body);
         let mut request = request.header(CONTENT_TYPE, "application/x-ndjson");
         if partial {

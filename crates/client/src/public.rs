@@ -14,7 +14,6 @@ use super::addresses::Addresses;
 use super::error::{ClientError, no_answer, refusal};
 use super::node_url::{NodeUrl, build_client};
 use super::params::CountsParams;
-use super::tenants::Row;
 
 /// Timeout of a whole request. It is longer than a coordinator's own limits, so that the
 /// coordinator responds first.
@@ -24,17 +23,6 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of the tenants in one request, in bytes. nginx takes a request line of 8 KiB, and
 /// tokens need up to half of that.
 const QUERY_BYTES_MAX: usize = 3_500;
-
-/// A request for counts. Converts into [`CountsParams`].
-#[derive(Debug, Clone, Default)]
-pub struct CountsRequest {
-    /// The tenants.
-    pub tenants: Vec<String>,
-    /// `session`, `strong` or `eventual`; the coordinator's default if absent.
-    pub consistency: Option<String>,
-    /// A token that the counts must cover to be exact.
-    pub after: Option<String>,
-}
 
 /// A tenant's count.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -113,6 +101,18 @@ pub struct CounterStatus {
     pub certificate_expires_ms: Option<u64>,
     /// The counter's release.
     pub version: Option<String>,
+    /// The number of readings, voided or not.
+    pub readings: Option<u64>,
+    /// The number of changes to stored readings since the counter started.
+    pub corrections: Option<u64>,
+    /// The free space on the counter's file system, in bytes.
+    pub disk_free_bytes: Option<u64>,
+    /// Whether an `unreachable` counter runs, and is only late because of a backlog.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub busy: bool,
+    /// Whether the counter waits for the history of a backup. Nodes of 0.10 do not tell.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub not_restored: bool,
 }
 
 /// The tenants with the most new items of the last minutes, as `GET /tenants/growing` reports them.
@@ -154,17 +154,25 @@ pub enum HealthCheck {
 #[derive(Debug, Clone)]
 pub struct PublicClient {
     pub(super) http: reqwest::Client,
-    pub(super) items: Url,
-    counts: Url,
     pub(super) base: Url,
     /// The value of the header `Authorization`.
     authorization: Option<HeaderValue>,
     addresses: Addresses,
+    /// Whether errors get the advice for commands, which read `HEADCOUNT_KEY`.
+    pub(super) adds_remedy: bool,
 }
 
 #[derive(Deserialize)]
 struct Health {
     status: String,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Row {
+    pub(super) tenant: String,
+    pub(super) count: u64,
+    #[serde(default)]
+    pub(super) erased: bool,
 }
 
 #[derive(Deserialize)]
@@ -188,16 +196,13 @@ pub struct Nodes {
     pub last_backup_ms: Option<u64>,
     /// Why the coordinator takes no events and readings, if its clock is wrong.
     pub wrong_clock: Option<String>,
-    /// The features that are unavailable until all nodes agree on the newest format, if any.
-    #[serde(default)]
-    pub older_format: Option<String>,
     /// The coordinator that decides a cluster's spends, while one holds the lock.
     #[serde(default)]
     pub spend_lock: Option<SpendLockHolder>,
     /// When and from whom the holder took the lock, for a minute after a move.
     #[serde(default)]
     pub spend_lock_moved: Option<String>,
-    /// The version of the node's time zone data. Release 0.9 does not report it.
+    /// The version of the node's time zone data.
     #[serde(default)]
     pub tzdata: Option<String>,
     /// Why a cluster's spends cannot be decided, during an outage.
@@ -212,9 +217,6 @@ pub struct Nodes {
     /// The latest horizon of any counter (RFC 3339, UTC), if readings have expired.
     #[serde(default)]
     pub expired_before: Option<String>,
-    /// Further figures for each of `counters`, in the same order.
-    #[serde(skip)]
-    pub figures: Vec<CounterFigures>,
 }
 
 /// The coordinator that decides a cluster's spends.
@@ -225,42 +227,6 @@ pub struct SpendLockHolder {
     pub name: String,
     /// The URL to which the other coordinators forward spends.
     pub url: String,
-}
-
-/// Figures beyond [`CounterStatus`]. Unreachable counters, and releases up to 0.5, report no
-/// numbers.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct CounterFigures {
-    /// The number of readings, voided or not.
-    pub readings: Option<u64>,
-    /// The number of changes to stored readings since the counter started.
-    pub corrections: Option<u64>,
-    /// The free space on the counter's file system, in bytes.
-    pub disk_free_bytes: Option<u64>,
-    /// Whether an `unreachable` counter runs, and is only late because of a backlog.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub busy: bool,
-}
-
-#[derive(Deserialize)]
-struct Figures {
-    counters: Vec<CounterFigures>,
-}
-
-/// Decodes both views of `GET /counters` from one answer.
-#[derive(Deserialize)]
-#[serde(try_from = "serde_json::Value")]
-struct NodesWithFigures(Nodes);
-
-impl TryFrom<serde_json::Value> for NodesWithFigures {
-    type Error = serde_json::Error;
-
-    fn try_from(answer: serde_json::Value) -> Result<Self, Self::Error> {
-        let mut nodes = Nodes::deserialize(&answer)?;
-        nodes.figures = Figures::deserialize(&answer)?.counters;
-        Ok(Self(nodes))
-    }
 }
 
 impl PublicClient {
@@ -284,6 +250,7 @@ impl PublicClient {
 
     fn over(node_url: &NodeUrl, client: impl Fn() -> ClientBuilder) -> Result<Self, ClientError> {
         // Fails if an application that uses this crate has installed a provider. That one is fine.
+        #[expect(deprecated, reason = "ring builds much faster than aws-lc-rs")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let addresses = Addresses::default();
         let resolver = || Arc::new(addresses.clone());
@@ -291,11 +258,10 @@ impl PublicClient {
             .map_err(|error| no_answer(&error))?;
         Ok(Self {
             http,
-            items: endpoint(&node_url.base, "items")?,
-            counts: endpoint(&node_url.base, "counts")?,
             base: node_url.base.clone(),
             authorization: None,
             addresses,
+            adds_remedy: true,
         })
     }
 
@@ -335,9 +301,11 @@ impl PublicClient {
         let pending = self.addresses.begin_request();
         let response = request.send().await?;
         let answer = Answer {
+            path: response.url().path().to_owned(),
             status: response.status(),
             headers: response.headers().clone(),
             body: response.bytes().await?,
+            adds_remedy: self.adds_remedy,
         };
         pending.answered();
         Ok(answer)
@@ -376,40 +344,20 @@ impl PublicClient {
     /// [`ClientError`].
     pub async fn nodes(&self) -> Result<Nodes, ClientError> {
         let request = self.http.get(endpoint(&self.base, "counters")?);
-        let NodesWithFigures(nodes) = self.ask(request).await?;
-        Ok(nodes)
+        self.ask(request).await
     }
 
     /// Returns the tenants that grow fastest.
     ///
     /// # Errors
-    /// [`ClientError`]; also if the release of the coordinator does not report them.
+    /// [`ClientError`].
     pub async fn growth(&self) -> Result<Growth, ClientError> {
         let request = self.http.get(endpoint(&self.base, "tenants/growing")?);
         self.ask(request).await
     }
 
-    /// Returns the counts of any number of tenants. A long list is split into several requests.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub async fn counts(&self, request: &CountsRequest) -> Result<Vec<TenantCount>, ClientError> {
-        let rows = self.counts_and_erased(request).await?;
-        Ok(rows.into_iter().map(|(count, _)| count).collect())
-    }
-
-    /// Returns the same as [`Self::counts`], and with each count whether its tenant is erased.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub async fn counts_and_erased(
-        &self,
-        request: &CountsRequest,
-    ) -> Result<Vec<(TenantCount, bool)>, ClientError> {
-        self.counts_with(&request.into()).await
-    }
-
-    /// Like [`counts_and_erased`](Self::counts_and_erased), with [`CountsParams`].
+    /// Returns the counts of any number of tenants, each with whether its tenant is erased. A long
+    /// list is split into several requests.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -417,9 +365,9 @@ impl PublicClient {
         &self,
         params: &CountsParams,
     ) -> Result<Vec<(TenantCount, bool)>, ClientError> {
-        let mut rows = Vec::with_capacity(params.base.tenants.len());
-        for tenants in requests(&params.base.tenants) {
-            let get = self.http.get(self.counts.clone());
+        let mut rows = Vec::with_capacity(params.tenants.len());
+        for tenants in requests(&params.tenants) {
+            let get = self.http.get(endpoint(&self.base, "counts")?);
             let counts: Counts = self.ask(get.query(&params.query(tenants))).await?;
             rows.extend(counts.counts.into_iter().map(|row| {
                 let count = TenantCount {
@@ -460,9 +408,11 @@ pub(super) fn endpoint(base: &Url, path: &str) -> Result<Url, ClientError> {
 
 /// A whole response.
 pub(super) struct Answer {
+    path: String,
     pub status: StatusCode,
     headers: HeaderMap,
     pub body: bytes::Bytes,
+    adds_remedy: bool,
 }
 
 impl Answer {
@@ -475,15 +425,34 @@ impl Answer {
     /// Turns an unsuccessful response into an error.
     pub(super) fn check(&self) -> Result<(), ClientError> {
         let Self {
+            path,
             status,
             headers,
             body,
+            adds_remedy,
         } = self;
         if status.is_success() {
             return Ok(());
         }
         let reason = status.canonical_reason().unwrap_or("unknown status");
-        Err(refusal(status.as_u16(), reason, headers, body))
+        let mut error = refusal(status.as_u16(), reason, headers, body);
+        // The service answers an unknown tenant or id with 200.
+        if let ClientError::Refused {
+            status: 404,
+            detail,
+            ..
+        } = &mut error
+        {
+            *detail = format!(
+                "{}. Either the URL is not that of a coordinator, or a proxy hides the path {path}",
+                detail.trim_end_matches('.')
+            );
+        }
+        Err(if *adds_remedy {
+            error.with_remedy()
+        } else {
+            error
+        })
     }
 }
 

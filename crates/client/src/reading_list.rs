@@ -13,32 +13,8 @@ use super::error::{ClientError, no_answer};
 use super::meters::check_cursor_moves;
 use super::params::ReadingsParams;
 use super::public::{PublicClient, endpoint};
-use super::route::{Route, explain};
+use super::route::Route;
 use super::usage::USAGE_TIMEOUT;
-
-/// Which readings to list. By default all, the oldest first. Converts into [`ReadingsParams`].
-#[derive(Debug, Clone, Default)]
-pub struct ReadingsRequest {
-    /// The beginning: a date in `tz`, or any instant.
-    pub from: Option<String>,
-    /// The end, which is excluded. With `from`, it is by default the end of the quarter-hour in
-    /// which a page is read.
-    pub to: Option<String>,
-    /// The IANA time zone of `from` and `to`.
-    pub tz: Option<String>,
-    /// If there are any, only readings with a value in one of these meters, and only those values.
-    pub meters: Vec<String>,
-    /// As [`MeterRequest::filters`](crate::MeterRequest::filters).
-    pub filters: Vec<(String, String)>,
-    /// Whether the newest come first.
-    pub descending: bool,
-    /// Maximum number of entries in a page; 10,000 if absent.
-    pub limit: Option<usize>,
-    /// `session`, `strong` or `eventual`; the coordinator's default if absent.
-    pub consistency: Option<String>,
-    /// A token that a page must cover to be exact.
-    pub after: Option<String>,
-}
 
 /// A version that counts. An id whose meters came in different versions has an entry for each.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,21 +137,7 @@ impl PublicClient {
     /// different times; an unchanged entry appears in exactly one page.
     ///
     /// # Errors
-    /// [`ClientError`]; also if the release of the coordinator does not list readings.
-    pub async fn readings_page(
-        &self,
-        tenant: &str,
-        request: &ReadingsRequest,
-        cursor: Option<&str>,
-    ) -> Result<ReadingsPage, ClientError> {
-        self.readings_page_with(tenant, &request.into(), cursor)
-            .await
-    }
-
-    /// Like [`readings_page`](Self::readings_page), with [`ReadingsParams`].
-    ///
-    /// # Errors
-    /// As for [`readings_page`](Self::readings_page).
+    /// [`ClientError`].
     pub async fn readings_page_with(
         &self,
         tenant: &str,
@@ -186,7 +148,7 @@ impl PublicClient {
         let get = self.http.get(endpoint(&self.base, &target)?).query(&query);
         let answer = self.send(get.timeout(USAGE_TIMEOUT)).await;
         let answer = answer.map_err(|error| no_answer(&error))?;
-        answer.check().map_err(|error| explain(&target, error))?;
+        answer.check()?;
         ReadingsPage::of_body(answer.body.into(), tenant, cursor)
     }
 }

@@ -6,7 +6,6 @@ use serde::Deserialize;
 
 use super::error::ClientError;
 use super::public::{PublicClient, endpoint};
-use super::route::explain;
 
 pub(super) const PATH: &str = "expire";
 
@@ -26,19 +25,13 @@ struct Raised {
 }
 
 impl PublicClient {
-    /// Returns the horizon, by a strong read. A release without retention has no horizon.
+    /// Returns the horizon, by a strong read.
     ///
     /// # Errors
     /// [`ClientError`].
     pub async fn horizon(&self) -> Result<Horizon, ClientError> {
         let get = self.http.get(endpoint(&self.base, PATH)?);
-        match self.ask(get.query(&[("consistency", "strong")])).await {
-            Err(ClientError::Refused { status: 404, .. }) => Ok(Horizon {
-                expired_before: None,
-                exact: true,
-            }),
-            answer => answer,
-        }
+        self.ask(get.query(&[("consistency", "strong")])).await
     }
 
     /// Permanently expires all tenants' readings dated before `before`: a time with an offset, or a
@@ -95,7 +88,6 @@ impl PublicClient {
 
     async fn post_expiry(&self, query: &[(&str, Option<&str>)]) -> Result<String, ClientError> {
         let post = self.http.post(endpoint(&self.base, PATH)?).query(query);
-        let raised = self.ask::<Raised>(post).await;
-        Ok(raised.map_err(|error| explain(PATH, error))?.expired_before)
+        Ok(self.ask::<Raised>(post).await?.expired_before)
     }
 }

@@ -89,7 +89,7 @@ pub struct Retries {
     begun: Instant,
     limit: Duration,
     failures: usize,
-    /// The URLs that lead to no coordinator, or to a coordinator without this request's route.
+    /// The URLs that lead to no coordinator.
     skipped: Vec<usize>,
     /// The pauses that delay only this request, by coordinator.
     own_pauses: BTreeMap<usize, Pause>,
@@ -124,7 +124,11 @@ impl Retries {
         self.after_at(error, Instant::now())
     }
 
-    fn after_at(&mut self, error: ClientError, now: Instant) -> Result<Duration, ClientError> {
+    pub(crate) fn after_at(
+        &mut self,
+        error: ClientError,
+        now: Instant,
+    ) -> Result<Duration, ClientError> {
         if error.is_foreign() {
             return self.skip(error, now);
         }
@@ -134,20 +138,6 @@ impl Retries {
         let pause = self.next_pause(error, now);
         self.coordinators.lock().pause(self.node, pause);
         self.choose(now)
-    }
-
-    /// Like [`Self::after`], for a spend. A 503 may concern only the spend's tenant, and a 404
-    /// comes from a coordinator that is not upgraded yet. Neither delays other requests.
-    pub(crate) fn after_spend(
-        &mut self,
-        error: ClientError,
-        now: Instant,
-    ) -> Result<Duration, ClientError> {
-        match error {
-            ClientError::Refused { status: 404, .. } => self.skip(error, now),
-            ClientError::Unavailable { status: 503, .. } => self.pause_alone(error, now),
-            _ => self.after_at(error, now),
-        }
     }
 
     /// Like [`Self::after`], for a retryable failure that must not delay other requests.

@@ -1,36 +1,10 @@
 //! Where a request about one tenant goes.
 //!
-//! Invariant: a name that a proxy could change is never in a path. Other names are, because every
-//! release has those routes.
+//! Invariant: a name that a proxy could change is never in a path.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::error::ClientError;
-
-const NEEDS_UPGRADE: &str = "a proxy could change this name in a path, and the service has no \
-                             routes below /tenant: upgrade it, or let the proxy pass them";
-const NEEDS_METERS: &str = "the release of the service has no readings and meters yet, so upgrade \
-                            the service; or the URL is not that of a coordinator, or a proxy \
-                            hides the path";
-const NEEDS_LISTS: &str = "the release of the service has no lists of readings yet, so upgrade the \
-                           service; or the URL is not that of a coordinator, or a proxy hides the \
-                           path";
-const NEEDS_COHORTS: &str = "the release of the service has no cohorts yet, so upgrade the \
-                             service; or the URL is not that of a coordinator, or a proxy hides \
-                             the path";
-const NEEDS_WINDOWS: &str = "the release of the service has no rolling windows yet, so upgrade the \
-                             service";
-const NEEDS_TOTALS: &str = "the release of the service has no totals yet, so upgrade the service; \
-                            or the URL is not a coordinator's, or a proxy hides the path";
-const NEEDS_RETENTION: &str = "the release of the service can't expire readings yet, so upgrade \
-                               the service; or the URL is not a coordinator's, or a proxy hides \
-                               the path";
-const NEEDS_RANKINGS: &str =
-    "the release of the service has no rankings yet, so upgrade the service";
-/// The start of the error from a release without rankings.
-const UNKNOWN_TOP: &str = "Unknown parameter \"top\"";
-/// The start of the error from a release without rolling windows.
-const UNKNOWN_WINDOW: &str = "Unknown parameter \"window\"";
 
 /// The target of a request, relative to the address of a coordinator.
 pub(super) struct Route {
@@ -130,38 +104,6 @@ impl Route {
     }
 }
 
-/// Explains an error from an older release that lacks the feature or route at `target`.
-pub(super) fn explain(target: &str, mut error: ClientError) -> ClientError {
-    match &mut error {
-        ClientError::Refused {
-            status: 404,
-            detail,
-            ..
-        } => {
-            let path = target.split('?').next().unwrap_or_default();
-            match Vec::from_iter(path.split('/'))[..] {
-                ["items", _, "readings"] | ["tenant", "readings"] => NEEDS_LISTS.clone_into(detail),
-                ["meters", _, "total"] => NEEDS_TOTALS.clone_into(detail),
-                ["readings" | "meters", ..]
-                | ["items", _, "readings" | "meters", ..]
-                | ["tenant", "reading" | "meter" | "meters"] => NEEDS_METERS.clone_into(detail),
-                ["items", _, "cohorts"] | ["tenant", "cohorts"] => NEEDS_COHORTS.clone_into(detail),
-                ["expire"] => NEEDS_RETENTION.clone_into(detail),
-                ["tenant", ..] => NEEDS_UPGRADE.clone_into(detail),
-                _ => {}
-            }
-        }
-        ClientError::Refused { detail, .. } if detail.starts_with(UNKNOWN_WINDOW) => {
-            NEEDS_WINDOWS.clone_into(detail);
-        }
-        ClientError::Refused { detail, .. } if detail.starts_with(UNKNOWN_TOP) => {
-            NEEDS_RANKINGS.clone_into(detail);
-        }
-        _ => {}
-    }
-    error
-}
-
 /// Whether a name is still the same after a proxy has decoded its path, perhaps twice, and has
 /// normalized or trimmed it. The clients for Python and TypeScript have the same rule.
 fn survives_in_path(name: &str) -> bool {
@@ -172,11 +114,10 @@ fn survives_in_path(name: &str) -> bool {
 
 fn encoded(name: &str) -> Result<String, ClientError> {
     match name {
-        "" | "." | ".." => Err(ClientError::Refused {
-            status: 400,
-            detail: format!("{name:?} can't be a tenant or an id"),
-            item_errors: Vec::new(),
-        }),
+        "" | "." | ".." => Err(ClientError::refused(
+            400,
+            format!("{name:?} can't be a tenant or an id"),
+        )),
         _ => Ok(utf8_percent_encode(name, NON_ALPHANUMERIC).to_string()),
     }
 }

@@ -9,13 +9,12 @@ use serde_json::Value;
 use thiserror::Error;
 
 use super::error::ClientError;
-use super::meters::where_params;
+use super::params::where_params;
 use super::public::Answer;
 use super::reading::{Reading, check_name};
 
 const LIMIT_EXCEEDED_TYPE: &str = "urn:headcount:problem:limit-exceeded";
-const NEEDS_UPGRADE: &str = "spends need a release after 0.6, so upgrade the service. ";
-const MAY_COUNT: &str = "; the reading may count, so repeat the spend or void its id";
+const MAY_COUNT: &str = "; the reading may count, so repeat the spend or post zeros at revision 1";
 
 /// The greatest amount that a [spend](crate::Client::spend) may raise a tenant's total to.
 ///
@@ -126,7 +125,7 @@ pub struct SpendOutcome {
     /// Whether the reading counted already, perhaps from an earlier attempt of this call.
     pub repeat: bool,
     /// Whether the spend was refused after an attempt with an unknown outcome. That attempt may
-    /// still count, so [void](crate::Client::void_readings) the id.
+    /// still count, so cancel the spend by posting zeros at revision 1.
     pub may_count: bool,
     /// The limits, in the order of the request.
     pub limits: Vec<LimitState>,
@@ -143,7 +142,7 @@ pub struct SpendError {
     /// The last failure. The status 409 means that the id is voided or has another reading.
     pub error: ClientError,
     /// Whether an attempt's outcome is unknown. The reading may then count, now or later: repeat
-    /// the spend until it is admitted, or [void](crate::Client::void_readings) the id.
+    /// the spend until it is admitted, or cancel it by posting zeros at revision 1.
     pub may_count: bool,
     /// The reading, with its time if it is valid.
     pub reading: Box<Reading>,
@@ -209,16 +208,13 @@ pub(super) fn decode(answer: &Answer) -> Result<Decision, ClientError> {
 /// Puts the cause of a rejection into the error's text.
 fn with_cause(mut error: ClientError) -> ClientError {
     if let ClientError::Refused {
-        status,
         detail,
         item_errors,
+        ..
     } = &mut error
+        && let Some((_, cause)) = item_errors.first()
     {
-        if let Some((_, cause)) = item_errors.first() {
-            detail.clone_from(cause);
-        } else if *status == 404 {
-            detail.insert_str(0, NEEDS_UPGRADE);
-        }
+        detail.clone_from(cause);
     }
     error
 }

@@ -1,18 +1,14 @@
-//! Voids ids, erases and reopens tenants, and purges their keys.
+//! Erases and reopens tenants, and purges their keys.
 //!
 //! Invariant: each of these requests is safe to repeat.
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use reqwest::{RequestBuilder, Url};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 
 use super::error::ClientError;
-use super::post::{FailedPost, PostOutcome};
 use super::public::{PublicClient, endpoint};
-use super::route::{Route, explain};
+use super::route::Route;
 
 /// Timeout of a reopening, which may rewrite a whole store.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
@@ -51,6 +47,9 @@ pub struct CounterPurge {
     pub keys_left: u64,
     /// Why the counter has not purged.
     pub problem: Option<String>,
+    /// Whether that problem is a lack of disk space. Nodes of 0.10 do not tell.
+    #[serde(default)]
+    pub lacks_space: bool,
 }
 
 #[derive(Deserialize)]
@@ -64,29 +63,14 @@ struct Reopened {
 }
 
 impl PublicClient {
-    /// Voids items in NDJSON for ever, as [`Self::try_post`] posts them.
-    ///
-    /// # Errors
-    /// [`FailedPost`], whose `may_count` tells whether the voids may hold.
-    pub async fn post_voids(&self, body: Bytes, partial: bool) -> Result<PostOutcome, FailedPost> {
-        let url = endpoint(&self.base, "voids").map_err(|error| FailedPost {
-            error,
-            may_count: false,
-        })?;
-        let posted = self.post_to(url, body, partial).await;
-        posted.map_err(|failed| FailedPost {
-            error: needing_upgrade(failed.error),
-            ..failed
-        })
-    }
-
     /// Checks that the key may erase a tenant, and changes nothing.
     ///
     /// # Errors
     /// [`ClientError`].
     pub async fn preview_erasure(&self, tenant: &str) -> Result<ErasurePreview, ClientError> {
-        let preview = |url| self.http.delete(url).query(&[("dry_run", true)]);
-        self.change(Route::erase(tenant)?, preview).await
+        let url = endpoint(&self.base, &Route::erase(tenant)?.target)?;
+        self.ask(self.http.delete(url).query(&[("dry_run", true)]))
+            .await
     }
 
     /// Erases a tenant durably.
@@ -94,8 +78,8 @@ impl PublicClient {
     /// # Errors
     /// [`ClientError`]. After a retryable one the tenant may be erased in part: repeat the call.
     pub async fn erase(&self, tenant: &str) -> Result<(), ClientError> {
-        let erase = |url| self.http.delete(url);
-        let Erased { erased } = self.change(Route::erase(tenant)?, erase).await?;
+        let url = endpoint(&self.base, &Route::erase(tenant)?.target)?;
+        let Erased { erased } = self.ask(self.http.delete(url)).await?;
         if erased {
             Ok(())
         } else {
@@ -109,8 +93,10 @@ impl PublicClient {
     /// # Errors
     /// [`ClientError`]; always in a cluster.
     pub async fn reopen(&self, tenant: &str) -> Result<bool, ClientError> {
-        let reopen = |url| self.http.post(url).timeout(REOPEN_TIMEOUT);
-        let Reopened { reopened } = self.change(Route::reopen(tenant)?, reopen).await?;
+        let url = endpoint(&self.base, &Route::reopen(tenant)?.target)?;
+        let Reopened { reopened } = self
+            .ask(self.http.post(url).timeout(REOPEN_TIMEOUT))
+            .await?;
         Ok(reopened)
     }
 
@@ -121,7 +107,7 @@ impl PublicClient {
     /// [`ClientError`].
     pub async fn begin_purge(&self) -> Result<PurgeStatus, ClientError> {
         let url = endpoint(&self.base, "purge")?;
-        self.take_back(self.http.post(url)).await
+        self.ask(self.http.post(url)).await
     }
 
     /// Returns the progress of the latest purge.
@@ -130,7 +116,7 @@ impl PublicClient {
     /// [`ClientError`].
     pub async fn purge_status(&self) -> Result<PurgeStatus, ClientError> {
         let url = endpoint(&self.base, "purge")?;
-        self.take_back(self.http.get(url)).await
+        self.ask(self.http.get(url)).await
     }
 
     /// Like [`Self::begin_purge`], and also removes voided readings and versions that count in no
@@ -140,16 +126,7 @@ impl PublicClient {
     /// [`ClientError`].
     pub async fn begin_readings_purge(&self) -> Result<PurgeStatus, ClientError> {
         let url = endpoint(&self.base, "purge?readings=true")?;
-        let mut begun = self.take_back(self.http.post(url)).await;
-        if let Err(ClientError::Refused {
-            status: 400,
-            detail,
-            ..
-        }) = &mut begun
-        {
-            *detail += " If the service is of release 0.5 or earlier, upgrade it.";
-        }
-        begun
+        self.ask(self.http.post(url)).await
     }
 
     /// Like [`Self::purge_status`], but a counter that has not purged readings since its start has
@@ -159,38 +136,6 @@ impl PublicClient {
     /// [`ClientError`].
     pub async fn readings_purge_status(&self) -> Result<PurgeStatus, ClientError> {
         let url = endpoint(&self.base, "purge?readings=true")?;
-        self.take_back(self.http.get(url)).await
+        self.ask(self.http.get(url)).await
     }
-
-    async fn change<T: DeserializeOwned>(
-        &self,
-        route: Route,
-        build: impl FnOnce(Url) -> RequestBuilder,
-    ) -> Result<T, ClientError> {
-        let request = build(endpoint(&self.base, &route.target)?);
-        let answer = self.take_back(request).await;
-        answer.map_err(|error| explain(&route.target, error))
-    }
-
-    async fn take_back<T: DeserializeOwned>(
-        &self,
-        request: RequestBuilder,
-    ) -> Result<T, ClientError> {
-        self.ask(request).await.map_err(needing_upgrade)
-    }
-}
-
-/// Explains the 404 of a release without these paths. It does not mean that a tenant is unknown.
-fn needing_upgrade(mut error: ClientError) -> ClientError {
-    if let ClientError::Refused {
-        status: 404,
-        detail,
-        ..
-    } = &mut error
-    {
-        *detail = "the release of the service can't void, erase or purge yet, so upgrade it; or \
-                   the URL is not that of a coordinator, or a proxy hides the path"
-            .to_owned();
-    }
-    error
 }

@@ -2,26 +2,11 @@
 //!
 //! Invariant: cursors strictly ascend, so no page is listed twice.
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::error::ClientError;
 use super::params::TenantsParams;
-use super::public::{PublicClient, TenantCount, endpoint};
-
-/// A request for a page of tenants. Converts into [`TenantsParams`].
-#[derive(Debug, Clone, Default, Serialize)]
-pub struct TenantsRequest {
-    /// The prefix of the tenant names.
-    pub prefix: Option<String>,
-    /// The `next_cursor` of the previous page.
-    pub cursor: Option<String>,
-    /// Maximum number of tenants; the coordinator's default if absent.
-    pub limit: Option<usize>,
-    /// `session`, `strong` or `eventual`; the coordinator's default if absent.
-    pub consistency: Option<String>,
-    /// A token that the page must cover to be exact.
-    pub after: Option<String>,
-}
+use super::public::{PublicClient, Row, TenantCount, endpoint};
 
 /// A page of tenants.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,14 +19,6 @@ pub struct TenantsPage {
     pub exact: bool,
     /// The partitions whose items are not included, because none of their counters answered.
     pub missing_partitions: Vec<u16>,
-}
-
-#[derive(Deserialize)]
-pub(super) struct Row {
-    pub(super) tenant: String,
-    pub(super) count: u64,
-    #[serde(default)]
-    pub(super) erased: bool,
 }
 
 #[derive(Deserialize)]
@@ -69,18 +46,10 @@ impl PublicClient {
     ///
     /// # Errors
     /// [`ClientError`].
-    pub async fn tenants(&self, request: &TenantsRequest) -> Result<TenantsPage, ClientError> {
-        self.tenants_with(&request.into()).await
-    }
-
-    /// Like [`tenants`](Self::tenants), with [`TenantsParams`].
-    ///
-    /// # Errors
-    /// As for [`tenants`](Self::tenants).
     pub async fn tenants_with(&self, params: &TenantsParams) -> Result<TenantsPage, ClientError> {
         let url = endpoint(&self.base, "tenants")?;
         let listed: Listed = self.ask(self.http.get(url).query(&params.query())).await?;
-        check_cursor(params.base.cursor.as_deref(), listed.next_cursor.as_deref())?;
+        check_cursor(params.cursor.as_deref(), listed.next_cursor.as_deref())?;
         Ok(listed.into())
     }
 }

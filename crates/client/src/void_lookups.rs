@@ -3,6 +3,8 @@
 //! Invariant: an answer is exact, and has an entry for each id in the order of the request. No id
 //! is in a URL.
 
+use std::collections::BTreeMap;
+
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -10,6 +12,12 @@ use serde_json::json;
 use crate::public::endpoint;
 use crate::usage::USAGE_TIMEOUT;
 use crate::{ClientError, PublicClient, ReadingLookup};
+
+const READINGS_PATH: &str = "readings/voids/look-up";
+/// The meters in a page of one id. The service reads the whole id for each page, so they are
+/// large, unless it refuses that.
+const PAGE_METERS_MAX: usize = 1 << 18;
+const PAGE_METERS_MIN: usize = 1 << 8;
 
 const NEEDS_UPGRADE: &str = "the release of the service can't look ids up for a void yet, so \
     upgrade it; or the URL is not that of a coordinator, or a proxy hides the path";
@@ -60,7 +68,8 @@ impl PublicClient {
         self.look_up("voids/look-up", &items, items.len()).await
     }
 
-    /// Looks up 1 to 256 ids of a tenant's readings, by a strong read.
+    /// Looks up 1 to 256 ids of a tenant's readings, by a strong read. Dimensions may be missing.
+    /// A single id may take several requests, and so can have any number of meters.
     ///
     /// # Errors
     /// [`ClientError`]; also if the release of the service lacks the look-up.
@@ -70,8 +79,43 @@ impl PublicClient {
         ids: &[&str],
     ) -> Result<Vec<ReadingLookup>, ClientError> {
         let body = json!({"tenant": tenant, "ids": ids});
-        self.look_up("readings/voids/look-up", &body, ids.len())
-            .await
+        match (self.look_up(READINGS_PATH, &body, ids.len()).await, ids) {
+            (Err(ClientError::Refused { status: 400, .. }), [id]) => {
+                Ok(vec![self.look_up_wide_reading(tenant, id).await?])
+            }
+            (found, _) => found,
+        }
+    }
+
+    /// Reads the meters of an id in pages. Of those that have expired, it may find only some.
+    async fn look_up_wide_reading(
+        &self,
+        tenant: &str,
+        id: &str,
+    ) -> Result<ReadingLookup, ClientError> {
+        let (mut meters, mut expired) = (BTreeMap::new(), BTreeMap::new());
+        let mut limit = PAGE_METERS_MAX;
+        loop {
+            let after = meters.keys().next_back().map_or("", String::as_str);
+            let body = json!({"tenant": tenant, "ids": [id], "after": after, "limit": limit});
+            let page = match self.look_up::<ReadingLookup>(READINGS_PATH, &body, 1).await {
+                Err(ClientError::Refused { status: 400, .. }) if limit > PAGE_METERS_MIN => {
+                    limit /= 4;
+                    continue;
+                }
+                found => found?.remove(0),
+            };
+            let known = meters.len();
+            meters.extend(page.meters);
+            expired.extend(page.expired);
+            if meters.len() < known + limit {
+                return Ok(ReadingLookup {
+                    meters,
+                    expired,
+                    ..page
+                });
+            }
+        }
     }
 
     async fn look_up<T: DeserializeOwned>(

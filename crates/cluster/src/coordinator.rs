@@ -7,27 +7,31 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::Instant;
 
+use crate::announced::{Announced, AnnouncedLog};
 use crate::remotes::{Connect, Remotes, detect_conflicts};
 use crate::spend_lock::{BrokerLock, holder};
 use headcount_coordinator::spend::{Holder, Lock};
 use headcount_coordinator::{
-    Coordinator, CoordinatorOptions, LogState, MaintainOptions, Moving, Neighbour, NeighbourRole,
-    ReportedState,
+    Coordinator, CoordinatorOptions, LogState, MaintainOptions, Moving, Neighbour, ReportedState,
+    Sentinels,
 };
 use headcount_log_amqp::{
     AcrossPartitions, AmqpLog, AmqpOptions, AmqpRole, Announcement, HeardNode, LogStatus,
-    NamedCounters, Nodes, Presence, Role, SpendLock,
+    NamedCounters, Nodes, Presence, Role, SpendLock, confirmed,
 };
-use headcount_model::{BarrierEpochs, CounterName, Epoch};
+use headcount_replication::{BarrierEpochs, CounterName, Epoch};
 use headcount_rpc::Replica;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 
 /// Timeout of one startup read, and the delay before the next one.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const START_PAUSE: Duration = Duration::from_millis(500);
+/// How often a coordinator looks for counters that need a sentinel, and for how long at its stop.
+const SENTINEL_INTERVAL: Duration = Duration::from_millis(600);
+const LAST_SENTINELS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a coordinator needs.
 pub struct CoordinatorSettings {
@@ -52,7 +56,8 @@ pub struct CoordinatorSettings {
     pub connect: Connect,
 }
 
-/// A running coordinator. To stop it, call [`Coordinator::close`], then end `presence` and `log`.
+/// A running coordinator. To stop it, call [`Coordinator::close`] and [`Self::finish`], then end
+/// `presence` and `log`.
 pub struct CoordinatorNode {
     /// The coordinator.
     pub coordinator: Coordinator,
@@ -64,14 +69,13 @@ pub struct CoordinatorNode {
     /// The log that the coordinator appends to.
     pub log: AmqpLog,
     as_holder: Holder,
+    sentinels: Arc<SentinelSender>,
 }
 
 impl CoordinatorNode {
     /// Starts a coordinator. Must be called on a Tokio runtime, which runs its tasks.
-    #[must_use]
     pub fn start(settings: CoordinatorSettings) -> Self {
         let supervisor = settings.amqp.supervisor.clone();
-        let partitioning = settings.amqp.partitioning;
         let named = texts(&settings.counters);
         let own = Announcement {
             named: named.clone(),
@@ -88,23 +92,30 @@ impl CoordinatorNode {
             ..settings.amqp
         };
         let (across, is_divided) = (amqp.across_partitions.clone(), amqp.layout.is_some());
-        let (presence, log, conflicts) = join(amqp, own, settings.counters, settings.former);
+        let announced = Announced::new(settings.epoch, amqp.urls.len());
+        let names = [settings.counters, settings.former];
+        let (presence, log, conflicts) = join(amqp, own, names, Arc::clone(&announced));
+        let announced_log = AnnouncedLog {
+            log: log.clone(),
+            announced: Arc::clone(&announced),
+        };
         let coordinator = Coordinator::new(
             settings.epoch,
             settings.barrier_epochs,
-            partitioning,
-            &log,
+            &announced_log,
             named.clone(),
             settings.options,
             &supervisor,
         );
+        coordinator.share_log();
         coordinator.set_agreement(log.status().borrow().agreement.clone());
         coordinator.set_former(former.clone());
-        let remotes = Remotes::new(settings.connect);
         let membership = Membership {
             coordinator: coordinator.clone(),
-            remotes,
+            remotes: Remotes::new(settings.connect),
             across,
+            announced,
+            listening_since: presence.listening_since(),
             configured: named,
             former: is_divided.then_some(former),
         };
@@ -112,25 +123,27 @@ impl CoordinatorNode {
             Task::Members,
             membership.follow(presence.nodes(), log.status()),
         );
-        let follow_log = follow_log(
-            log.status(),
-            coordinator.clone(),
-            settings.queue_messages_max,
-        );
-        supervisor.spawn(Task::LogState, follow_log);
-        spawn_background_tasks(&supervisor, &coordinator);
+        let sentinels =
+            spawn_background_tasks(&supervisor, &coordinator, &log, settings.queue_messages_max);
         Self {
             coordinator,
             conflicts: Some(conflicts),
             presence,
             log,
             as_holder,
+            sentinels,
         }
+    }
+
+    /// Leaves sentinels for the batches that the counters have not taken. Call this when the last
+    /// post is answered.
+    pub async fn finish(&self) {
+        // Without the broker, the earlier sentinels must do.
+        let _ = tokio::time::timeout(LAST_SENTINELS_TIMEOUT, self.sentinels.send(true)).await;
     }
 
     /// Prepares the cluster's lock for deciding spends. Call this once, on the node of partition 0,
     /// whose announcements name the holder.
-    #[must_use]
     pub fn spend_lock(&self) -> Arc<dyn Lock> {
         Arc::new(BrokerLock {
             lock: SpendLock::start(&self.presence),
@@ -144,8 +157,8 @@ impl CoordinatorNode {
 fn join(
     amqp: AmqpOptions,
     own: Announcement,
-    counters: Vec<CounterName>,
-    former: Vec<CounterName>,
+    [counters, former]: [Vec<CounterName>; 2],
+    announced: Arc<Announced>,
 ) -> (Presence, AmqpLog, oneshot::Receiver<String>) {
     let supervisor = amqp.supervisor.clone();
     let log_status = Arc::new(OnceLock::<watch::Receiver<LogStatus>>::new());
@@ -156,7 +169,7 @@ fn join(
             let status = status.get().map(|status| status.borrow());
             Announcement {
                 services: across.relayed(),
-                ..with_log(own.clone(), status.as_deref())
+                ..announced.add_to(with_log(own.clone(), status.as_deref()))
             }
         })
     };
@@ -205,6 +218,8 @@ struct Membership {
     coordinator: Coordinator,
     remotes: Arc<Remotes>,
     across: AcrossPartitions,
+    announced: Arc<Announced>,
+    listening_since: watch::Receiver<Option<Instant>>,
     /// The configured counters, which remain members even when silent.
     configured: Vec<String>,
     /// The counters that `configured` replaced; `None` for a single partition, which never moves.
@@ -292,6 +307,9 @@ impl Membership {
     fn update(&self, nodes: &Nodes) {
         let coordinator = &self.coordinator;
         coordinator.note_neighbours(nodes.values().filter_map(neighbour).collect());
+        coordinator.note_hearing(self.announced.hear(nodes, *self.listening_since.borrow()));
+        // Before a counter becomes a member, so that no answer lacks what that counter expects.
+        confirmed(nodes).for_each(|(epoch, sequence)| coordinator.note_confirmed(epoch, sequence));
         for heard in nodes.values() {
             let node = &heard.announcement;
             if node.role == Role::Counter && !node.is_unmet {
@@ -327,20 +345,15 @@ fn is_one_of(node: &Announcement, counters: &BTreeMap<CounterName, Instant>) -> 
     node.role == Role::Counter && counters.keys().any(|name| name.as_str() == node.name)
 }
 
-/// Describes an announced node: a coordinator's epoch, or the batch format that a counter reads.
+/// Describes an announced node, if it is a coordinator.
 fn neighbour(heard: &HeardNode) -> Option<Neighbour> {
     let node = &heard.announcement;
-    let role = match node.role {
-        Role::Coordinator => NeighbourRole::Appends(node.epoch),
-        Role::Counter => NeighbourRole::Reads(node.wire_version),
-        Role::Other => return None,
-    };
+    let epoch = node.epoch.filter(|_| node.role == Role::Coordinator)?;
     Some(Neighbour {
         name: node.name.clone(),
-        release: node.version.clone(),
         url: node.url.clone(),
         seen_at: heard.seen_at,
-        role,
+        epoch,
         named: node.named.clone(),
         reaches: node.reaches.clone(),
     })
@@ -389,8 +402,36 @@ fn log_state(status: &LogStatus, queue_messages_max: u64) -> LogState {
     }
 }
 
+/// Sends the sentinels of a coordinator.
+struct SentinelSender {
+    coordinator: Coordinator,
+    log: AmqpLog,
+    sent: Mutex<Sentinels>,
+}
+
+impl SentinelSender {
+    async fn send(&self, is_last: bool) {
+        let deposit = |name: String, sentinel| async move {
+            match CounterName::new(&name) {
+                Some(counter) => self.log.deposit(&counter, sentinel).await,
+                None => false,
+            }
+        };
+        (self.sent.lock().await)
+            .send(&self.coordinator, is_last, deposit)
+            .await;
+    }
+}
+
 /// Starts the background tasks, which end with the coordinator.
-fn spawn_background_tasks(supervisor: &Supervisor, coordinator: &Coordinator) {
+fn spawn_background_tasks(
+    supervisor: &Supervisor,
+    coordinator: &Coordinator,
+    log: &AmqpLog,
+    queue_messages_max: u64,
+) -> Arc<SentinelSender> {
+    let follow_log = follow_log(log.status(), coordinator.clone(), queue_messages_max);
+    supervisor.spawn(Task::LogState, follow_log);
     let starting = coordinator.clone();
     supervisor.spawn(Task::StartupRead, async move {
         starting.run_start(START_TIMEOUT, START_PAUSE).await;
@@ -401,4 +442,18 @@ fn spawn_background_tasks(supervisor: &Supervisor, coordinator: &Coordinator) {
         maintained.maintain(MaintainOptions::default()).await;
         Ended::Done
     });
+    let sentinels = Arc::new(SentinelSender {
+        coordinator: coordinator.clone(),
+        log: log.clone(),
+        sent: Mutex::default(),
+    });
+    let sending = Arc::clone(&sentinels);
+    supervisor.spawn(Task::Sentinels, async move {
+        while sending.coordinator.is_open() {
+            sending.send(false).await;
+            tokio::time::sleep(SENTINEL_INTERVAL).await;
+        }
+        Ended::Done
+    });
+    sentinels
 }

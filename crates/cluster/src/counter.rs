@@ -17,9 +17,9 @@ use headcount_counter::{
 use headcount_log::StoreStatus;
 use headcount_log_amqp::{
     self as amqp, AmqpDeliveries, AmqpLog, AmqpOptions, AmqpRole, Announcement, BrokerHealth,
-    ConsumerStatus, Nodes, Presence, ServiceClaim,
+    ConsumerStatus, Expected, Nodes, Presence, ServiceClaim,
 };
-use headcount_model::{BarrierEpochs, CounterName, Origin};
+use headcount_replication::{BarrierEpochs, CounterName, Origin};
 use headcount_runtime::supervisor::Task;
 use headcount_store::{Store, StoreReader};
 
@@ -60,14 +60,12 @@ pub struct CounterNode<S: Store> {
 
 impl<S: Store> CounterNode<S> {
     /// Starts everything but the task. Must be called on a Tokio runtime.
-    #[must_use]
     pub fn start(settings: CounterSettings<S>) -> Self {
-        let CounterSettings {
-            amqp, name, store, ..
-        } = settings;
-        let (life, partitioning) = (settings.own.life, amqp.partitioning);
+        let (mut amqp, name, store) = (settings.amqp, settings.name, settings.store);
+        let life = settings.own.life;
         let supervisor = amqp.supervisor.clone();
         let reader = store.reader();
+        amqp.expected = expected(reader.clone());
         let store_status = store_status(reader.clone(), settings.adopt);
         let remotes = Remotes::new(settings.connect);
         let (nodes_sender, nodes) = watch::channel(Arc::default());
@@ -75,16 +73,17 @@ impl<S: Store> CounterNode<S> {
         let deliveries = AmqpDeliveries::start(amqp.clone(), name.clone(), ask, nodes);
         let learn = learn_service(amqp.origin.clone(), Arc::clone(&store_status));
         let disconnected = disconnected(deliveries.status(), amqp.health.clone());
-        let (origin, consuming) = (amqp.origin.clone(), deliveries.status());
-        let announce = announce(settings.own, origin, reader, store_status, consuming);
+        let consuming = deliveries.status();
+        let announce = announce(settings.own, &amqp, reader, store_status, consuming);
         let (node, own) = (format!("{name}-{life:016x}"), announce());
         let presence = Presence::start(amqp.clone(), node.clone(), announce);
         let conflicts = detect_conflicts(&supervisor, presence.everybody(), node, own);
         follow(&supervisor, presence.nodes(), {
-            let remotes = Arc::clone(&remotes);
+            let (remotes, expected) = (Arc::clone(&remotes), amqp.expected.clone());
             move |nodes| {
                 remotes.update(nodes);
                 learn(nodes);
+                amqp::confirmed(nodes).for_each(|(epoch, last)| expected.note(epoch, last));
                 nodes_sender.send_replace(Arc::clone(nodes));
             }
         });
@@ -96,7 +95,7 @@ impl<S: Store> CounterNode<S> {
             nodes: presence.nodes(),
         };
         let log = AmqpLog::start(amqp, role);
-        let barriers = Barriers::new(counter.clone(), log, settings.barrier_epochs, partitioning);
+        let barriers = Barriers::new(counter.clone(), log, settings.barrier_epochs);
         let distrust = distrust(&presence, name.clone());
         let cluster = surroundings(&presence, remotes, name);
         let peers = Arc::clone(&cluster.peers);
@@ -126,7 +125,6 @@ impl<S: Store> CounterNode<S> {
 
 impl<S: Store> CounterNode<S> {
     /// Makes backups of the counter. `copy` copies the files of its store.
-    #[must_use]
     pub fn backups(&self, copy: CopyFiles) -> Backups<S::Reader> {
         let backups = Backups::new(self.counter.clone(), self.control.clone(), copy);
         let nodes = self.presence.nodes();
@@ -138,7 +136,6 @@ impl<S: Store> CounterNode<S> {
     }
 
     /// Returns the check that this counter's successors have all of its batches.
-    #[must_use]
     pub fn handover(&self) -> Handover<S::Reader> {
         let (pass_barriers, peers) = (Arc::clone(&self.pass_barriers), Arc::clone(&self.peers));
         Handover::new(self.counter.clone(), pass_barriers, peers)
@@ -148,27 +145,40 @@ impl<S: Store> CounterNode<S> {
 /// Returns a function that builds the counter's current announcement.
 fn announce(
     own: Announcement,
-    origin: Option<watch::Sender<Origin>>,
+    amqp: &AmqpOptions,
     reader: impl StoreReader,
     store_status: Arc<dyn Fn() -> StoreStatus + Send + Sync>,
     consuming: watch::Receiver<ConsumerStatus>,
 ) -> Arc<dyn Fn() -> Announcement + Send + Sync> {
+    let (origin, expected) = (amqp.origin.clone(), amqp.expected.clone());
     Arc::new(move || {
         let status = store_status();
         let services = origin
             .iter()
             .map(|origin| ServiceClaim::of(&origin.borrow(), status))
             .collect();
+        // `lacking` locks the committed state too. Nested, a waiting commit would deadlock them.
+        let (confirmed, started) = (expected.lacking(), consuming.borrow().started);
         let state = reader.committed();
         Announcement {
             complete: state.complete(),
             holds_position: status.has_history(),
             services,
-            started: consuming.borrow().started,
+            confirmed,
+            started,
             tenants: state.tenants(),
             items: state.items(),
             ..own.clone()
         }
+    })
+}
+
+/// What a store lacks. A position that can't be read holds nothing.
+fn expected(reader: impl StoreReader) -> Expected {
+    Expected::new(move |epoch, sequence| {
+        let held = reader.committed().position().get(epoch);
+        sequence == 0
+            || held.is_ok_and(|held| held.is_some_and(|held| held.sequences.covers(sequence)))
     })
 }
 
@@ -239,4 +249,40 @@ fn store_status(
             generation,
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use parking_lot::Mutex;
+
+    use super::*;
+    use headcount_replication::Epoch;
+    use headcount_store::memory::MemoryStore;
+
+    #[test]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a scope would wait for a blocked commit"
+    )]
+    fn a_commit_can_pass_while_an_announcement_looks_for_lacking_batches() {
+        let store = Arc::new(Mutex::new(MemoryStore::default()));
+        let (reader, mut amqp) = (store.lock().reader(), AmqpOptions::new(Vec::new()));
+        amqp.expected = Expected::new(move |_, _| {
+            let (store, (done, committed)) = (Arc::clone(&store), mpsc::channel());
+            std::thread::spawn(move || {
+                let mut store = store.lock();
+                store.set_complete(true);
+                done.send(store.commit().is_ok())
+            });
+            assert_eq!(committed.recv_timeout(Duration::from_secs(30)), Ok(true));
+            false
+        });
+        amqp.expected.note(Epoch(1), 1);
+        let (status, (_sender, consuming)) = (StoreStatus::default, watch::channel(<_>::default()));
+        let announce = announce(<_>::default(), &amqp, reader, Arc::new(status), consuming);
+        assert_eq!(announce().confirmed.len(), 1);
+    }
 }

@@ -4,6 +4,7 @@
 //! Invariant: nothing here opens a socket or a file. The caller gives the function that connects to
 //! a discovered counter ([`Connect`]).
 
+mod announced;
 mod coordinator;
 mod counter;
 pub mod partitions;

@@ -10,7 +10,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use headcount_log_amqp::{Announcement, ConflictDetector, Nodes, Role};
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 use headcount_rpc::Peer;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 
@@ -78,7 +78,8 @@ impl Remotes {
                     name,
                     url = node.url,
                     error,
-                    "announcement of a counter has an invalid name or URL; ignoring it"
+                    "announcement of a counter is unsigned, or has an invalid name or URL; \
+                     ignoring it"
                 );
             });
             let remote = remote.ok();

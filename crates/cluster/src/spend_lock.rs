@@ -5,8 +5,10 @@
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
+use headcount_coordinator::PartitionedCoordinator;
 use headcount_coordinator::spend::{Holder, Lock};
 use headcount_log_amqp::{Announcement, SpendLock};
+use headcount_model::{GroupedItems, TenantName};
 
 pub(crate) struct BrokerLock {
     pub(crate) lock: SpendLock,
@@ -22,6 +24,21 @@ pub(crate) fn holder(node: &Announcement) -> Holder {
 }
 
 impl Lock for BrokerLock {
+    fn append_through(&self, coordinator: PartitionedCoordinator) {
+        self.lock.append_with(Box::new(move |readings| {
+            let coordinator = coordinator.clone();
+            async move {
+                let written = coordinator.write_turn(None, readings).await;
+                written.map(drop).map_err(|error| error.to_string())
+            }
+            .boxed()
+        }));
+    }
+
+    fn pledge(&self, tenure: u64, tenant: &TenantName, readings: Option<GroupedItems>) {
+        self.lock.pledge(tenure, tenant, readings);
+    }
+
     fn request(&self) {
         self.lock.request();
     }

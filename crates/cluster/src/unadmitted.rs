@@ -9,8 +9,8 @@ use futures_util::future::BoxFuture;
 use headcount_counter::LocalCounter;
 use headcount_model::Growth;
 use headcount_rpc::{
-    Answering, Answers, ErasureReply, ErasureRequest, ItemsQuery, MeterQuery, Peer, Query,
-    QueryError, ReadRequirement, Replica, SnapshotStream, Status,
+    Answering, Answers, ErasureReply, ErasureRequest, Peer, Query, QueryError, ReadRequirement,
+    Replica, SnapshotStream, Status,
 };
 use headcount_store::StoreReader;
 
@@ -24,7 +24,6 @@ pub struct Unadmitted<R> {
 
 impl<R: StoreReader> Unadmitted<R> {
     /// Guards `counter`, whose `store` is restored.
-    #[must_use]
     pub fn new(counter: LocalCounter<R>, store: R) -> Self {
         Self { counter, store }
     }
@@ -77,14 +76,6 @@ impl<R: StoreReader> Replica for Unadmitted<R> {
 
     fn erasure(&self, request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
         self.guard(|| self.counter.erasure(request))
-    }
-
-    fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
-        Some(self)
-    }
-
-    fn items(&self) -> Option<&dyn Answers<ItemsQuery>> {
-        Some(self)
     }
 }
 

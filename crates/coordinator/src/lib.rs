@@ -12,6 +12,7 @@
 mod membership;
 mod pacing;
 mod partitions;
+pub mod plan;
 mod read;
 mod repair;
 mod shutdown;
@@ -27,21 +28,24 @@ pub use write::admission::{AdmissionLimits, LogState, Sender};
 use parking_lot::Mutex;
 
 use headcount_log::{Agreement, Log};
-use headcount_model::{BarrierEpochs, Epoch, GroupedItems, Growth, Partitioning};
-use headcount_rpc::{Replica, ReplicaQuery};
-use headcount_runtime::supervisor::{Supervisor, UnaskedEnd};
+use headcount_model::{GroupedItems, Growth};
+use headcount_replication::{BarrierEpochs, Epoch, Sequence};
+use headcount_rpc::{ListedQuery, Replica};
+use headcount_runtime::supervisor::{Supervisor, Task, UnaskedEnd};
 use membership::members::Members;
 use read::Reader;
 use repair::losses::Planned;
 use write::Writer;
-use write::admission::Origin;
+use write::admission::Submitter;
 
 pub use membership::members::{CounterInfo, Moving, ReportedState};
-pub use membership::neighbours::{Neighbour, NeighbourRole, SILENCE_MAX};
+pub use membership::neighbours::{Neighbour, SILENCE_MAX};
 pub use membership::queue_placement::QueuePlacement;
-pub use partitions::{CounterPurge, Divide, EraseError, PartitionedCoordinator};
-pub use read::{Combine, Consistency, Read, ReadError, ReadOptions, Selection};
+pub use partitions::{CounterPurge, EraseError, PartitionedCoordinator};
+pub use read::shares::Lane;
+pub use read::{Audibility, Consistency, Hearing, Read, ReadError, ReadOptions};
 pub use repair::losses::{Aftermath, StillIncomplete};
+pub use repair::sentinels::Sentinels;
 pub use repair::{AcceptLossError, MaintainOptions};
 pub use shutdown::Fatal;
 pub use write::{Receipt, WriteError};
@@ -50,10 +54,11 @@ pub use write::{Receipt, WriteError};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CoordinatorOptions {
     /// Maximum encoded size of a batch, in bytes. Only the first post of a batch may exceed it.
+    /// A larger post of many items is cut into parts of about this size.
     pub batch_bytes_max: usize,
     /// Limits on admitted posts that are not durable yet.
     pub admission: AdmissionLimits,
-    /// Timeout for a post to become durable, in total; at most
+    /// Timeout for a post, or each part of a large one, to become durable; at most
     /// [`ACCEPT_TIMEOUT_MAX`](Self::ACCEPT_TIMEOUT_MAX).
     pub accept_timeout: Duration,
     /// Maximum number of concurrent strong reads. Each one waits for a barrier and queries every
@@ -83,7 +88,7 @@ pub struct Coordinator {
 struct Inner {
     writer: Arc<Writer>,
     members: Arc<Members>,
-    reader: Reader,
+    reader: Arc<Reader>,
     /// The last loss plan.
     planned: Mutex<Planned>,
     supervisor: Supervisor,
@@ -97,24 +102,16 @@ impl Coordinator {
     pub fn new(
         epoch: Epoch,
         barrier_epochs: BarrierEpochs,
-        partitioning: Partitioning,
         log: &impl Log,
         named: Vec<String>,
         options: CoordinatorOptions,
         supervisor: &Supervisor,
     ) -> Self {
-        let writer = Writer::start(
-            epoch,
-            &barrier_epochs,
-            partitioning,
-            log,
-            options,
-            supervisor,
-        );
+        let writer = Writer::start(epoch, barrier_epochs, log, options, supervisor);
         let (writer, members) = (Arc::new(writer), Arc::new(Members::new(named)));
         Self {
             inner: Arc::new(Inner {
-                reader: Reader::new(Arc::clone(&writer), Arc::clone(&members)),
+                reader: Arc::new(Reader::new(Arc::clone(&writer), Arc::clone(&members))),
                 writer,
                 members,
                 planned: Mutex::default(),
@@ -124,13 +121,11 @@ impl Coordinator {
     }
 
     /// Whether the startup read has succeeded.
-    #[must_use]
     pub fn is_started(&self) -> bool {
         self.inner.reader.is_started()
     }
 
     /// Whether posts are admitted.
-    #[must_use]
     pub fn is_open(&self) -> bool {
         self.inner
             .writer
@@ -140,13 +135,11 @@ impl Coordinator {
 
     /// Whether shutdown of this process was requested. Posts are admitted until
     /// [`close`](Self::close).
-    #[must_use]
     pub fn is_leaving(&self) -> bool {
         self.inner.supervisor.is_leaving()
     }
 
     /// The unexpected end of a task of this process, if there was one. The process then shuts down.
-    #[must_use]
     pub fn unasked_end(&self) -> Option<UnaskedEnd> {
         self.inner.supervisor.unasked()
     }
@@ -164,7 +157,6 @@ impl Coordinator {
     }
 
     /// The state of the log.
-    #[must_use]
     pub fn log_state(&self) -> LogState {
         self.inner.writer.admission.lock().log.clone()
     }
@@ -245,7 +237,6 @@ impl Coordinator {
     }
 
     /// The names of all known counters, in order.
-    #[must_use]
     pub fn counter_names(&self) -> Vec<String> {
         let member_set = self.inner.members.member_set();
         member_set.names().into_iter().map(str::to_owned).collect()
@@ -269,6 +260,30 @@ impl Coordinator {
             .note(inner.writer.epoch, nodes);
     }
 
+    /// Declares that other coordinators can append to the log. A default read then takes a barrier,
+    /// unless [announcements](Self::note_hearing) prove that there is no other. The log must delay
+    /// appends by [`Audibility`].
+    pub fn share_log(&self) {
+        let Inner {
+            reader, supervisor, ..
+        } = &*self.inner;
+        supervisor.spawn(
+            Task::ReadRounds,
+            reader.rounds.start(Arc::downgrade(reader)),
+        );
+    }
+
+    /// Stores what the subscription to announcements shows; `None` while it shows nothing.
+    pub fn note_hearing(&self, hearing: Option<Hearing>) {
+        self.inner.reader.rounds.note_hearing(hearing);
+    }
+
+    /// Requires another coordinator's batches up to `sequence`, which it has announced as
+    /// confirmed.
+    pub fn note_confirmed(&self, epoch: Epoch, sequence: Sequence) {
+        self.inner.reader.session.note_confirmed(epoch, sequence);
+    }
+
     /// Makes items durable; from then on each of them is counted, once. Returns `Ok` only if all of
     /// them are durable.
     ///
@@ -278,25 +293,19 @@ impl Coordinator {
     pub async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
         let writer = &self.inner.writer;
         writer
-            .write(Origin::Unknown, items, writer.options.accept_timeout)
+            .write(Submitter::Unknown, items, writer.options.accept_timeout)
             .await
-    }
-
-    /// How the items of the cluster are partitioned. A token names only these partitions.
-    #[must_use]
-    pub fn partitioning(&self) -> Partitioning {
-        self.inner.writer.partitioning
     }
 
     /// Answers a query from a single point in time.
     ///
     /// # Errors
     /// If no counter answers in time, or too many reads are waiting.
-    pub async fn read<Q: Combine + ReplicaQuery>(
+    pub async fn read<Q: ListedQuery>(
         &self,
         query: &Q,
         options: &ReadOptions,
-    ) -> Result<Read<Q::Output>, ReadError> {
+    ) -> Result<Read<Q::Value>, ReadError> {
         self.inner.reader.read(query, options).await
     }
 

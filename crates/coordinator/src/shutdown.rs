@@ -7,7 +7,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use headcount_log::AppendError;
-use headcount_model::Sequence;
+use headcount_replication::Sequence;
 use headcount_runtime::supervisor::Ended;
 
 /// Why a coordinator must stop. The process exits; a restart begins a new epoch.

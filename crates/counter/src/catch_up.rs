@@ -10,7 +10,7 @@
 //! log. What is still missing when the barrier returns through our own queue will not arrive any
 //! more: it is fetched from a counter that has it.
 
-use headcount_model::Requirement;
+use headcount_replication::Requirement;
 use headcount_rpc::Revision;
 
 /// What a counter holds, as its peers see it.
@@ -39,7 +39,6 @@ pub struct PeerInfo {
 /// The batches missing at the start of a round; `None` if no round is necessary. Peers may omit
 /// batches that were compared earlier. `own` must include every epoch that a peer lists and every
 /// epoch with holes.
-#[must_use]
 pub fn notice(own: &Holding, peers: &[PeerInfo]) -> Option<Requirement> {
     let mut missing = own.position.holes();
     for peer in peers {
@@ -72,7 +71,6 @@ pub enum CatchUpAction {
 /// Decides the next action from what is held now. `tried` are the peers that gave, or failed to
 /// give, a snapshot in this round; `reached` is whether all batches that are appended from now on
 /// reach this counter's queue.
-#[must_use]
 pub fn next(
     own: &Holding,
     noticed: &Requirement,
@@ -102,13 +100,13 @@ pub fn next(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headcount_model::{Epoch, Partition, Sequences};
+    use headcount_replication::{Epoch, Sequences};
 
     fn position(ranges: &[(u128, u64, u64)]) -> Requirement {
         let mut position = Requirement::default();
         for &(epoch, first, last) in ranges {
             let sequences = Sequences::of_ranges([(first, last)]);
-            position.add_all(Partition(0), Epoch(epoch), &sequences);
+            position.add_all(Epoch(epoch), &sequences);
         }
         position
     }

@@ -12,6 +12,8 @@ mod query;
 mod replication;
 pub mod snapshot;
 mod task;
+#[cfg(test)]
+mod test_reader;
 
 pub use query::local::{Disconnected, LocalCounter};
 pub use replication::anti_entropy::{
@@ -23,5 +25,5 @@ pub use replication::handover::{Handover, NotHandedOver};
 pub use replication::merge_harm::{Harm, MergeHarm};
 pub use task::apply::{Applied, apply};
 pub use task::control::{ControlError, CounterControl};
-pub use task::executor::{host, host_among};
+pub use task::executor::host;
 pub use task::{CounterError, CounterTask};

@@ -1,28 +1,32 @@
-// The usage of all tenants, ranked or by name. The address has the choice, and only the latest answer is shown.
+// The usage of all tenants, ranked or by name.
+// Invariant: the chart has the whole period, and every other figure, link and download has the picked bar.
 
+import { addressed } from "./address.js";
 import { bars } from "./bars.js";
-import { allTime, busiestMeter } from "./busiest.js";
-import { Failure, h, mayPass, refill, refreshing, setText, trouble } from "./dom.js";
+import { busiestMeter } from "./busiest.js";
+import { marked, tableButton } from "./csv.js";
+import { Failure, h, mayPass, refill, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
-import { HORIZON_MOVED, expiredNotice, expiryRemark } from "./horizon.js";
+import { expiredNotice, expiryRemark } from "./horizon.js";
 import { pinMeasure } from "./measures.js";
+import { keptNarrowing, narrower, narrowingOf, pickedAt, pickedSpan } from "./narrowing.js";
 import { howToSend, warning } from "./notices.js";
-import { addressOf, choiceOf, instantLabel, spanLabel, spanOf } from "./period.js";
-import { groupRanking } from "./ranking.js";
+import { addressOf, allTime, choiceOf, instantLabel, spanLabel, spanOf } from "./period.js";
+import { groupRanking, rankingFile, rankingTable } from "./ranking.js";
+import { markOld, pauseAfter } from "./refresh.js";
 import { UNSTACKED, legendOf } from "./stacks.js";
-import { headlineOf, viewOf } from "./totals-view.js";
+import { chartOf, headlineOf, tablesOf } from "./totals-view.js";
 import { findMeters, liveTotals, ranks, readTotals, routeOf } from "./totals.js";
 import { allUsageForm } from "./usage-form.js";
 
 /** @typedef {import("./totals.js").Selection} Selection */
 /** @typedef {import("./totals.js").Totals} Totals */
+/** @typedef {{whole: Totals, totals: Totals, selection: Selection}} Answer `totals` is of the picked bar, or else `whole`. */
 /** @typedef {{key: string | null, is_restricted: boolean}} Session */
 
-/** The least pause between two reads, and that while there is no tenant, in milliseconds. */
-const REFRESH_MS = 60_000;
+const PATH = "#/usage";
+/** The least pause between two reads while there is no tenant, in milliseconds. */
 const WAITING_MS = 2000;
-/** A pause is at least this many times as long as the read before it, so that an open page scans little. */
-const PAUSE_FACTOR = 20;
 
 /** @type {(address: URLSearchParams) => Selection} */
 function selectionOf(address) {
@@ -30,11 +34,11 @@ function selectionOf(address) {
   const choice = choiceOf(address);
   // Only the list by name has cursors.
   const order = choice.meter && (cursor || address.get("order") === "name") ? "name" : "";
-  return { ...choice, step: "", window: "", prefix, order, top, cursor };
+  return { ...choice, step: "", window: "", prefix, order, top, cursor, bar: narrowingOf(address).bar };
 }
 
 /** @type {(selection: Selection) => string} */
-const hrefOf = (selection) => `#/usage?${addressOf(selection)}`;
+const hrefOf = (selection) => `${PATH}?${addressOf(selection)}`;
 
 /** @type {(totals: Totals) => boolean} */
 const isIdle = ({ rows }) => rows.every((row) => row.total === "0");
@@ -65,79 +69,95 @@ function comparison({ before, buckets, uncompared, expiredBefore }, tz) {
   return `${isRunning ? "Still running. " : ""}Compared with ${spanLabel(before)}.`;
 }
 
+/** @type {(answer: Answer) => HTMLElement | null} */
+const warningOf = ({ whole, totals }) => warning(whole) ?? warning(totals);
+
 /** @type {(selection: Selection) => HTMLElement} Switches between the ranking and the list by name. */
 const orderLink = (selection) => h("a", { href: hrefOf({ ...selection, order: selection.order ? "" : "name", top: "", cursor: "" }) },
   selection.order ? "Rank by total" : "All tenants by name");
 
 /** @param {(selection: Selection) => void} apply */
 function tenantList(apply) {
+  /** @type {import("./ranking.js").Ranking | undefined} */
+  let drawn;
   const [title, order, table] = [h("h2"), h("span"), h("div")];
   const more = h("button", { class: "plain" }, "More tenants");
   const pages = h("nav", { class: "pages", "aria-label": "Pages of the list" });
-  const list = h("div", { class: "ranking leaders" }, h("div", { class: "row" }, title, order), table, more);
-  /** @type {(view: ReturnType<typeof viewOf>, totals: Totals, selection: Selection) => void} */
-  const show = (view, { rows, isWhole, next, nextTop }, selection) => {
+  const saving = tableButton("Download tenants", () => drawn && rankingFile(drawn, "tenants"));
+  const list = h("div", { class: "ranking leaders" }, h("div", { class: "row" }, title, order, saving), table, more);
+  /** @type {(tables: ReturnType<typeof tablesOf> | undefined, totals: Totals, selection: Selection) => void} */
+  const show = (tables, { isWhole, next, nextTop }, selection) => {
     const [listed, wasExtended] = [table.querySelectorAll("tbody tr").length, document.activeElement === more];
-    [list.hidden, more.hidden] = [rows.length === 0, !nextTop];
+    drawn = tables?.ranking;
+    [list.hidden, more.hidden, saving.disabled] = [!drawn, !nextTop, false];
     more.onclick = () => apply({ ...selection, top: String(nextTop) });
-    setText(title, view.title);
+    setText(title, tables?.title ?? "");
     refill(order, selection.order || (selection.meter && !isWhole) ? orderLink(selection) : null);
-    refill(table, view.table);
+    refill(table, drawn ? rankingTable(drawn, "Tenant") : null);
     if (wasExtended) table.querySelectorAll("tbody tr")[listed]?.querySelector("a")?.focus();
     refill(pages,
       selection.cursor ? h("a", { href: hrefOf({ ...selection, cursor: "" }) }, "First page") : null,
       next ? h("a", { href: hrefOf({ ...selection, cursor: next }) }, "Next page") : null);
   };
-  return { elements: [list, pages], show };
+  return { elements: [list, pages], show, expire: () => (saving.disabled = true) };
 }
 
 /**
  * @param {Session} session
- * @param {(selection: Selection) => void} apply
+ * @param {(change: Partial<Selection>) => void} apply
  */
 function results(session, apply) {
-  /** @type {{totals: Totals, selection: Selection} | undefined} */
+  /** @type {Answer & {file?: import("./csv.js").Table} | undefined} */
   let shown;
   const saving = download("Download live totals", () => {
     if (!shown) throw new Failure(null, "The period is not known yet");
     return liveTotals(shown.selection, spanOf(shown.totals.buckets));
   });
+  const savingBars = tableButton("Download CSV", () => shown?.file && marked(shown.file, shown.selection));
   const [chart, legend, groups, tenants] = [bars(), h("div"), groupRanking("h2"), tenantList(apply)];
+  const picking = narrower(chart, [], ({ bar }) => apply({ bar }));
   const [headline, compared] = [h("p", { role: "status" }), h("p", { class: "quiet" })];
-  const summary = h("div", { class: "box summary" }, h("div", { class: "row" }, headline, saving.button), compared, saving.status, legend, chart.element);
+  const head = h("div", { class: "row" }, compared, savingBars, saving.button);
+  const summary = h("div", { class: "box summary" }, headline, head, saving.status, legend, chart.element, picking.element);
   const empty = h("div", { class: "box", role: "status" });
   const element = h("div", { class: "results", hidden: true }, summary, empty, groups.element, tenants.elements);
-  /** @type {(totals: Totals, selection: Selection, expiry: HTMLElement[]) => void} */
-  const show = (totals, selection, expiry) => {
-    shown = { totals, selection };
-    const choice = { ...selection, prefix: "", order: "", top: "", cursor: "" };
-    const view = viewOf(totals, choice);
-    element.hidden = saving.button.disabled = false;
-    summary.hidden = totals.rows.length === 0;
-    if (!summary.hidden) refill(headline, headlineOf(totals, choice));
+  /** @type {(answer: Answer, expiry: HTMLElement[]) => void} */
+  const show = (answer, expiry) => {
+    const { whole, totals, selection } = answer;
+    const choice = { ...selection, prefix: "", order: "", top: "", cursor: "", bar: "" };
+    const drawn = chartOf(whole, choice);
+    const tables = totals.rows.length ? tablesOf(totals, choice, selection, drawn) : undefined;
+    shown = { ...answer, file: drawn?.file };
+    element.hidden = saving.button.disabled = savingBars.disabled = false;
+    markOld(element, false);
+    summary.hidden = !tables;
+    if (tables) refill(headline, headlineOf(totals, choice));
     const remark = choice.measure === "distinct" ? ` A total counts ${choice.of ? "a value" : "an id"} once, so it is not the sum of the bars.` : "";
-    const { groups: listed, series } = view.grouping;
-    setText(compared, comparison(totals, choice.tz) + remark + (view.content && listed.length && !series.length ? ` ${UNSTACKED}` : ""));
-    refill(legend, legendOf(series, () => null));
-    chart.element.hidden = !view.content;
-    if (view.content) chart.set(totals.buckets, totals.step, view.content);
-    groups.show(view.grouping);
-    tenants.show(view, totals, selection);
-    refill(empty, expiry, whyEmpty(totals, selection, session));
+    setText(compared, comparison(totals, choice.tz) + remark + (drawn?.isUnstacked ? ` ${UNSTACKED}` : ""));
+    refill(legend, legendOf(drawn?.ofGroups ?? [], () => null, pickedAt(whole.buckets, selection.bar)));
+    chart.element.hidden = savingBars.hidden = !drawn;
+    if (drawn) chart.set(whole.buckets, whole.step, drawn.content);
+    picking.show(whole.buckets, { bar: selection.bar, where: [] });
+    groups.show(tables?.grouping);
+    tenants.show(tables, totals, selection);
+    refill(empty, expiry, whyEmpty(whole, selection, session));
     empty.hidden = !empty.firstChild;
   };
   /** The last answer stays in view, so that the page does not jump, but is no longer offered for download. */
   const expire = () => {
     shown = undefined;
     saving.cancel();
-    saving.button.disabled = true;
+    saving.button.disabled = savingBars.disabled = true;
+    groups.expire();
+    tenants.expire();
   };
   /** @type {(failure: Failure, selection: Selection) => (HTMLElement | null)[]} */
   const fail = (failure, selection) => {
     if (!mayPass(failure)) expire();
     element.hidden = !shown;
+    markOld(element, Boolean(shown));
     if (failure.expiredBefore) return [expiredNotice(failure.expiredBefore, selection.tz, (kept) => hrefOf({ ...selection, ...kept }))];
-    return [trouble(shown ? `${failure.message}. The numbers below are old.` : failure.message, failure.detail), shown ? warning(shown.totals) : null];
+    return [trouble(shown ? `${failure.message}. The numbers below are old.` : failure.message, failure.detail), shown ? warningOf(shown) : null];
   };
   return { element, show, expire, fail, close: () => [saving.cancel(), chart.close()] };
 }
@@ -168,61 +188,47 @@ async function readAddress(address, form, signal) {
   return readTotals(selectionOf(address), signal);
 }
 
+/** @type {(whole: Totals, selection: Selection, signal: AbortSignal) => Promise<Answer>} */
+async function readPicked(whole, selection, signal) {
+  const span = pickedSpan(whole.buckets, selection.bar);
+  return { whole, selection, totals: span ? await readTotals({ ...selection, range: "", ...span }, signal) : whole };
+}
+
 /** @type {(failure?: Failure) => HTMLElement | null} */
 const ungrouped = (failure) => (failure ? trouble("The total could not be grouped", failure.status === 400 && /groups/.test(failure.detail ?? "")
   ? "This dimension has too many values. Choose a shorter range or a tenant prefix, or open a tenant for its ranking."
   : `${failure.message}. ${failure.detail ?? ""}`) : null);
 
 /**
- * @param {URLSearchParams} address
+ * @param {URLSearchParams} first The address with which the page opens.
  * @param {Session} session
  */
-export function allUsage(address, session) {
-  let running = new AbortController();
-  const [problem, loading] = [h("div", { role: "alert" }), h("span", { class: "quiet", role: "status" })];
-  /** @type {(signal: AbortSignal) => Promise<number | null>} */
-  const load = async (signal) => {
+export function allUsage(first, session) {
+  const [place, problem] = [addressed(first), h("div", { role: "alert" })];
+  /** @type {import("./address.js").Page["load"]} */
+  const load = async (address, signal) => {
     const began = performance.now();
-    const pause = (/** @type {number} */ least) => Math.max(least, (performance.now() - began) * PAUSE_FACTOR);
     try {
-      const totals = await readAddress(address, form, signal);
-      const selection = selectionOf(address);
-      const hasOnlyZeros = !selection.meter && totals.rows.length > 0 && isIdle(totals);
-      view.show(totals, selection, hasOnlyZeros ? await expiryRemark(selection.tz, signal) : []);
-      refill(problem, warning(totals), ungrouped(totals.grand?.failure));
-      setText(loading, "");
-      return pause(totals.rows.length || address.get("meter") ? REFRESH_MS : WAITING_MS);
+      const whole = await readAddress(address, form, signal);
+      const answer = await readPicked(whole, selectionOf(address), signal);
+      const { meter, tz } = answer.selection;
+      const hasOnlyZeros = !meter && whole.rows.length > 0 && isIdle(whole);
+      view.show(answer, hasOnlyZeros ? await expiryRemark(tz, signal) : []);
+      refill(problem, warningOf(answer), ungrouped(answer.totals.grand?.failure));
+      return whole.rows.length || meter ? pauseAfter(began) : pauseAfter(began, WAITING_MS);
     } catch (error) {
       if (signal.aborted) return null;
       if (!(error instanceof Failure)) throw error;
       const selection = selectionOf(address);
       // A page by name reads few tenants, so it works where a ranking takes too long.
       refill(problem, view.fail(error, selection), ranks(selection) && mayPass(error) ? h("p", {}, orderLink(selection)) : null);
-      setText(loading, "");
-      return mayPass(error) ? pause(REFRESH_MS) : null;
+      return mayPass(error) ? pauseAfter(began) : null;
     }
   };
-  const restart = () => {
-    running.abort();
-    const { signal } = (running = new AbortController());
-    addEventListener(HORIZON_MOVED, restart, { signal });
-    refreshing(() => load(signal), signal);
-  };
-  const begin = () => {
-    view.expire();
-    pinMeasure(address);
-    form.set(selectionOf(address));
-    setText(loading, "Loading…");
-    restart();
-  };
-  const apply = (/** @type {Selection} */ selection) => {
-    // Unlike a new hash, this keeps the page and the focus.
-    if (location.hash !== hrefOf(selection)) history.pushState(null, "", hrefOf(selection));
-    address = new URLSearchParams(addressOf(selection));
-    begin();
-  };
-  const [form, view] = [allUsageForm(apply), results(session, apply)];
-  begin();
-  const title = h("div", { class: "row" }, h("h1", {}, "Usage"), loading);
-  return { element: h("div", { class: "usage all" }, title, form.element, problem, view.element), close: () => [running.abort(), view.close()] };
+  const go = (/** @type {Selection} */ selection) => place.go(new URLSearchParams(addressOf(selection)));
+  const form = allUsageForm((chosen) => go({ ...chosen, bar: keptNarrowing(place.current(), chosen).bar }));
+  const view = results(session, (change) => go({ ...selectionOf(place.current()), ...change }));
+  const element = h("div", { class: "usage all" }, h("div", { class: "row" }, h("h1", {}, "Usage"), place.loading), form.element, problem, view.element);
+  place.open({ path: PATH, element, problem, load, prepare: (address) => [view.expire(), form.set(selectionOf(address))] });
+  return { element, close: () => [place.close(), view.close()] };
 }

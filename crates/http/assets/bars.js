@@ -17,14 +17,14 @@ import { axisLabels, spanLabel } from "./period.js";
  * @property {(at: number) => string[]} cells
  * @property {(at: number) => string} text A bucket in words.
  */
-/** @typedef {{at: number, noun: string, pick: (at: number) => void}} Picking The bucket that is picked, or -1, and who is told of a click. */
+/** @typedef {{at: number, pick: (at: number) => void}} Picking The bucket that is picked, or -1, and who is told of a click. */
 
 /** The chart's height, and the least distance of labels, in pixels. */
 const HEIGHT = 240;
 const LABEL_SPACE = 64;
 /** @type {Record<string, number[]>} Round numbers of buckets between labels. The last is multiplied as needed. */
 const STRIDES = { "15m": [1, 2, 4, 8, 12, 24, 48, 96], hour: [1, 2, 3, 6, 12, 24], day: [1, 2, 7], month: [1, 2, 3, 6, 12] };
-const HINT = "Point at a bar, or use the arrow keys.";
+const HINT = "Click a bar to select it, or use the arrow keys and Enter.";
 
 /** @param {Span} bucket */
 function labelOf(bucket) {
@@ -60,7 +60,6 @@ export function bars() {
   let drawn;
   /** @type {Picking | null} */
   let picking = null;
-  const hint = () => (picking ? `Click a bar for its ${picking.noun}, or use the arrow keys and Enter.` : HINT);
   const plot = h("div", { class: "plot", tabindex: 0, role: "slider", "aria-label": "Bars", "aria-valuemin": 1 });
   const reading = h("p", { class: "reading" }, HINT);
   const [heads, rows] = [h("tr"), h("tbody")];
@@ -133,7 +132,7 @@ export function bars() {
       series: [{}, ...layers.map((it) => (it.isLine
         ? { stroke: color(it.color), width: 2, points: { show: true, size: 5, fill: color(it.color) } }
         : { fill: color(it.color), width: 0, paths, points: { show: false } }))],
-      hooks: { drawClear: [shade], setCursor: [({ cursor: { idx } }) => setText(reading, idx == null ? hint() : choose(idx))] },
+      hooks: { drawClear: [shade], setCursor: [({ cursor: { idx } }) => setText(reading, idx == null ? HINT : choose(idx))] },
     }, [[...buckets.keys()], ...layers.map((layer) => layer.values)], plot);
   };
 
@@ -162,18 +161,18 @@ export function bars() {
       heads.replaceChildren(h("th", { scope: "col" }, "Period"), ...content.heads.map((head) => h("th", { scope: "col", class: "number" }, head)));
       plot.ariaValueMax = String(buckets.length);
       choose(chosen);
-      setText(reading, hint());
+      setText(reading, HINT);
       draw();
       list();
     },
-    /** @param {Picking | null} next Lets the user pick a bucket, or no longer. */
+    /** @param {Picking} next */
     offer(next) {
-      const [before, isHinting] = [picking?.at ?? -1, reading.textContent === hint()];
+      const isMoved = next.at !== (picking?.at ?? -1);
       picking = next;
-      plot.classList.toggle("picking", next != null);
-      if (isHinting) setText(reading, hint());
-      if (before !== (next?.at ?? -1)) drawn?.redraw(false);
+      if (isMoved && next.at >= 0) choose(next.at);
+      if (isMoved) drawn?.redraw(false);
     },
+    focus: () => plot.focus({ preventScroll: true }),
     close() {
       resized.disconnect();
       dark.removeEventListener("change", draw);

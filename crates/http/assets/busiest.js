@@ -3,7 +3,7 @@
 
 import { read } from "./dom.js";
 import { unexpired, withSince } from "./horizon.js";
-import { addDays, todayIn } from "./period.js";
+import { withoutEstimates } from "./measures.js";
 
 /** @typedef {import("./period.js").Span & {tz: string}} Period */
 
@@ -11,9 +11,6 @@ import { addDays, todayIn } from "./period.js";
 const METERS_MAX = 32;
 const REQUESTS_MAX = 2;
 const SEARCH_MS = 10_000;
-
-/** @type {() => Period} Covers every reading. */
-export const allTime = () => ({ from: "1979-12-01", to: addDays(todayIn("UTC"), 3), tz: "UTC" });
 
 /**
  * Returns "" if no readings were found in the period. In a tie, the first meter wins.
@@ -23,7 +20,7 @@ export const allTime = () => ({ from: "1979-12-01", to: addDays(todayIn("UTC"), 
  * @param {AbortSignal} signal
  */
 export async function busiestMeter(meters, pathOf, { from, to, tz }, signal) {
-  const query = new URLSearchParams({ from, ...(to && { to }), tz, measure: "count", consistency: "eventual" });
+  const query = withoutEstimates(new URLSearchParams({ from, ...(to && { to }), tz, measure: "count", consistency: "eventual" }));
   const limited = AbortSignal.any([signal, AbortSignal.timeout(SEARCH_MS)]);
   const counts = meters.slice(0, METERS_MAX).map(({ meter }) => ({ meter, readings: 0 }));
   const waiting = counts.values();

@@ -2,7 +2,7 @@
 // Invariant: colour only repeats the numbers, and a bucket that is not complete is marked.
 
 import { csvField, filePart, saveCsv } from "./csv.js";
-import { count, h } from "./dom.js";
+import { count, figure, h } from "./dom.js";
 import { UNITS, periodLabel, shifted, spanLabel } from "./period.js";
 
 /** @typedef {import("./period.js").Span & {active: number[]}} Cohort */
@@ -71,7 +71,7 @@ export function reportOf(answer, step) {
     missing_partitions,
     isEmpty: total === 0,
     headline: [
-      h("span", { class: "total" }, count(total)),
+      figure(count(total)),
       ` new ${total === 1 ? "id" : "ids"}${exact ? "" : " (not exact)"}`,
       h("span", { class: "quiet" }, ` · ${periodLabel(cohorts, tz)}`),
     ],

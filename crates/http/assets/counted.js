@@ -1,7 +1,8 @@
 // The values behind a distinct count: reads a page of them, shows it, and says how to save all pages.
 // Invariant: all pages together have one entry for each counted value. Readings without the dimension have none.
 
-import { csvField, filePart } from "./csv.js";
+import { pageOf } from "./address.js";
+import { csvField, filePart, marksOf } from "./csv.js";
 import { amount } from "./decimal.js";
 import { h, name, read } from "./dom.js";
 import { preferredMeasure, withoutEstimates } from "./measures.js";
@@ -38,7 +39,7 @@ function itemOf({ value, readings }, { tenant, meter, linkedFrom, to, tz, of, wh
   const measure = preferred.of ? "sum" : preferred.measure;
   const address = paramsOf({ from: dated(linkedFrom), to: dated(to), tz, meter, measure }, filters);
   return h("li", {},
-    h("a", { href: `#/tenants/${encodeURIComponent(tenant)}?${address}` }, name(value)), " ",
+    h("a", { href: `${pageOf(tenant)}?${address}` }, name(value)), " ",
     h("span", { class: "quiet" }, `${amount(readings)} ${readings === "1" ? "reading" : "readings"}`));
 }
 
@@ -60,7 +61,7 @@ export const COUNTED = {
   },
   listingOf(selection) {
     const { tenant, meter, of, from, to } = selection;
-    const query = queryOf(selection);
+    const [query, marks] = [queryOf(selection), marksOf(selection)];
     // What was posted at other coordinators is billed too.
     query.set("consistency", "strong");
     return {
@@ -69,9 +70,9 @@ export const COUNTED = {
       unit: "value",
       entriesOf: (/** @type {Answer} */ answer) => entriesOf(answer, of),
       limits: DOWNLOAD_LIMITS,
-      head: "tenant,meter,of,value,from,to,readings",
-      row: (/** @type {Entry} */ { value, readings }) => [...[tenant, meter, of, value].map(csvField), from, to, readings].join(),
-      name: `${[of, meter, tenant].map(filePart).join("-")}-${from.slice(0, 10)}.csv`,
+      head: ["tenant,meter,of,value,from,to,readings", ...marks.head].join(),
+      row: (/** @type {Entry} */ { value, readings }) => [...[tenant, meter, of, value].map(csvField), from, to, readings, ...marks.cells.map(csvField)].join(),
+      name: `${[of, meter, tenant].map(filePart).join("-")}-${from.slice(0, 10)}${marks.suffix}.csv`,
       command: "headcount usage --meter --by",
     };
   },

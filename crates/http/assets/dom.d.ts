@@ -10,13 +10,15 @@ export function h<Tag extends keyof HTMLElementTagNameMap>(
 ): HTMLElementTagNameMap[Tag];
 export function setText(element: Element, text: string): void;
 export function refill(parent: Element, ...children: Child[]): void;
+export function reveal(element: Element): void;
+export function figure(text: string, tag?: "span" | "button", properties?: Record<string, unknown>): HTMLElement;
+export function digits(text: string, kind?: string): HTMLElement;
 export function name(text: string): HTMLElement;
 export function count(value: number | null): string;
 export function trouble(title: string, detail?: string): HTMLElement;
 export function urlOf(path: string): string;
 export function request(path: string, options?: RequestInit & { parse?: Parse }): Promise<unknown>;
 export function read<Answer>(path: string, signal: AbortSignal, parse?: Parse): Promise<Answer>;
-export function refreshing(work: () => Promise<number | null>, signal: AbortSignal): Promise<void>;
 export function mayPass(failure: Failure): boolean;
 
 export class Failure extends Error {

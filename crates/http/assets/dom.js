@@ -20,12 +20,22 @@ export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-/** Shows other children. If a link had the focus, that to the same address has it afterwards. */
+/** What tells a control from the others of its parent, also after both are made anew. */
+const identityOf = (control) => `${control.parentElement.className} ${control.dataset.where ?? control.hash ?? control.className}`;
+
+/** Shows other children. If one had the focus, its successor has it afterwards, or else the parent. */
 export function replace(parent, children) {
-  const focused = parent.contains(document.activeElement) ? document.activeElement.hash : undefined;
+  const { activeElement } = document;
+  const focused = parent !== activeElement && parent.contains(activeElement) && identityOf(activeElement);
   parent.replaceChildren(...children);
-  if (focused) [...parent.querySelectorAll("a")].find((link) => link.hash === focused)?.focus();
+  if (!focused) return;
+  const successor = [...parent.querySelectorAll("a, button, [tabindex]")].find((control) => identityOf(control) === focused);
+  if (!successor) parent.tabIndex = -1;
+  (successor ?? parent).focus({ preventScroll: true });
 }
+
+/** Scrolls to the answer to what the user has just done, which a small screen may not show. */
+export const reveal = (element) => element.scrollIntoView({ block: "nearest" });
 
 /** Shows other children, unless they are the same: a screen reader is not told twice. */
 export function refill(parent, ...children) {
@@ -35,6 +45,15 @@ export function refill(parent, ...children) {
 
 /** A name that somebody has chosen, in whichever direction it is written. */
 export const name = (text) => h("bdi", { class: "name" }, text);
+
+/** A number that stays on one line, by default a large one. style.css needs its length to fit it on the screen. */
+export function figure(text, tag = "span", properties = {}) {
+  const element = h(tag, { class: "total", ...properties }, text);
+  element.style.setProperty("--length", text.length);
+  return element;
+}
+
+export const digits = (text, kind = "") => figure(text, "span", { class: `digits ${kind}` });
 
 const whole = new Intl.NumberFormat("en-US", { maximumFractionDigits: 0 });
 const precise = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 2 });
@@ -131,31 +150,3 @@ export const may = ({ key, scopes }, scope) => key == null || scopes.includes(sc
 /** Something that is wrong, and what to do. */
 export const trouble = (title, detail) =>
   h("div", { class: "trouble" }, h("strong", {}, title), detail ? h("p", {}, detail) : null);
-
-/**
- * Calls `work` now, and then again and again while the page is visible. Returns a function that
- * ends it.
- */
-export function repeat(work, ms) {
-  let timer;
-  let ended = false;
-  const next = async () => {
-    if (!document.hidden) await work();
-    if (!ended) timer = setTimeout(next, ms);
-  };
-  next();
-  return () => {
-    ended = true;
-    clearTimeout(timer);
-  };
-}
-
-/** Calls `work` now and after each pause that it returns, while the page is visible, until it returns null. */
-export async function refreshing(work, signal) {
-  const pause = await work();
-  if (pause == null) return;
-  setTimeout(() => {
-    if (document.hidden) document.addEventListener("visibilitychange", () => refreshing(work, signal), { signal, once: true });
-    else if (!signal.aborted) refreshing(work, signal);
-  }, pause);
-}

@@ -2,7 +2,7 @@
 // Invariant: a file is complete and exact, or is not saved: it could not carry a warning.
 
 import { saveCsv } from "./csv.js";
-import { Failure, count, h, mayPass, read, refill, setText, trouble } from "./dom.js";
+import { Failure, count, h, mayPass, read, refill, reveal, setText, trouble } from "./dom.js";
 import { announceExpiry } from "./horizon.js";
 
 /** @typedef {{tenants?: unknown[], readings?: unknown[], exact: boolean, next_cursor?: string}} Page */
@@ -44,7 +44,7 @@ async function* pagesOf({ route, query: first, limits, parse }, signal) {
       if (++passed % RECOVERY_PAGES === 0) level = Math.max(level - 1, 0);
     } catch (failure) {
       if (!(failure instanceof Failure)) throw failure;
-      // A scan may be too large, and a coordinator of an earlier release takes only small pages.
+      // A scan may be too large for a page of this size.
       const hasSmaller = failure.status !== 429 && level + 1 < limits.length;
       if (!(mayPass(failure) || (failure.status === 400 && hasSmaller)) || ++failed === ATTEMPTS_MAX) throw failure;
       [level, passed] = [level + Number(hasSmaller), 0];
@@ -106,6 +106,7 @@ export function download(label, listingOf) {
       const failure = error instanceof Failure ? error : new Failure(null, String(error));
       const remedy = (failure.status !== 0 && failure.detail) || "Try again.";
       refill(status, trouble("Nothing was downloaded", `${failure.message}. ${remedy}`));
+      reveal(status);
       announceExpiry(failure);
     }
     stop();

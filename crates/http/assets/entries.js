@@ -1,7 +1,7 @@
 // A tenant's list of readings: reads a page of it, and says how to save all pages.
 // Invariant: values and revisions keep every digit, and only the lack of a cursor ends a list.
 
-import { csvField, filePart } from "./csv.js";
+import { csvField, filePart, marksOf } from "./csv.js";
 import { parseExactly } from "./decimal.js";
 import { read } from "./dom.js";
 import { withoutEstimates } from "./measures.js";
@@ -77,7 +77,7 @@ export function listingOf(selection) {
     limits: DOWNLOAD_LIMITS,
     head: "tenant,id,time,revision,meter,value,dimensions",
     row,
-    name: `readings-${filePart(meter)}-${filePart(tenant)}-${from.slice(0, 10)}.csv`,
+    name: `readings-${filePart(meter)}-${filePart(tenant)}-${from.slice(0, 10)}${marksOf(selection).suffix}.csv`,
     command: "headcount readings --format csv",
   };
 }

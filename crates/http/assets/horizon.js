@@ -35,7 +35,8 @@ export async function unexpired(work) {
 }
 
 /** @type {(query: URLSearchParams, since: string) => URLSearchParams} A later `from` would move every bucket. */
-export const withSince = (query, since) => (since ? new URLSearchParams([...query, ["since", since]]) : query);
+export const withSince = (query, since) =>
+  (since ? new URLSearchParams([...[...query].filter(([name]) => name !== "since"), ["since", since]]) : query);
 
 /**
  * Updates the page if a list or a download of the shown period was refused as expired. Each horizon is announced once,

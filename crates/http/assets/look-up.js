@@ -2,7 +2,7 @@
 // Invariant: an id is called not counted only if both answers came, and are exact.
 
 import { amount, parseExactly } from "./decimal.js";
-import { Failure, h, name, request } from "./dom.js";
+import { Failure, digits, h, name, request } from "./dom.js";
 
 /** @typedef {{counted: boolean, voided?: boolean, exact: boolean}} Item */
 /** @typedef {{value: string, time: string, revision: string, dimensions: Record<string, string>}} Counting */
@@ -24,7 +24,7 @@ function versionsOf(meters) {
   return [...versions.values()].map((all) => {
     const { time, revision, dimensions } = all[0][1];
     return line(
-      ...all.flatMap(([meter, { value }], at) => [`${at ? ", " : ""}${amount(value)} `, name(meter)]),
+      ...all.flatMap(([meter, { value }], at) => [at ? ", " : "", digits(amount(value)), " ", name(meter)]),
       h("span", { class: "quiet" }, ` · ${time}${revision === "0" ? "" : ` · revision ${revision}`}`,
         Object.entries(dimensions).map(([dimension, text]) => [" · ", name(dimension), ": ", name(text)])));
   });

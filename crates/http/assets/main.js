@@ -1,27 +1,38 @@
 // The frame of the page: which view is shown, who is signed in, and the events of the service.
 
+import { pageOf } from "./address.js";
 import { allUsage } from "./all-usage.js";
-import { Failure, h, may, refill, repeat, request, setText, trouble, urlOf } from "./dom.js";
+import { Failure, h, may, refill, request, reveal, setText, trouble, urlOf } from "./dom.js";
 import { overview, withProblems } from "./overview.js";
 import { counters } from "./counters.js";
+import { AGE_CHANGED, catchUp, hasBroken, isLate, repeat } from "./refresh.js";
 import { tenant, tenants } from "./tenants.js";
 
-/** How long to wait for an event before the connection counts as lost, in milliseconds. */
+/** How long to wait for an event or an answer before the connection counts as lost, in milliseconds. */
 const SILENCE_MS = 5000;
-/** How long to wait before the next attempt, in milliseconds. */
+/** How long to wait before the next attempt, or the next probe by a key that gets no events, in milliseconds. */
 const RETRY_MS = 2000;
 /** How long to wait for the tenants of a key before the page of all tenants opens, in milliseconds. */
 const HOME_MS = 5000;
+/** How often the page looks at the clock, in milliseconds. */
+const WAKE_MS = 1000;
 
 const main = document.getElementById("main");
 const connection = document.getElementById("connection");
 const account = document.getElementById("session");
+const refusal = document.getElementById("refusal");
 
 /** The last event; none while the service does not answer. */
 let live = null;
 /** The stream of events, and the timer for the next one. */
 let source = null;
 let overdue;
+/** Whether the service answers: "up", "lost", or empty while that is not known. */
+let link = "";
+/** The rounds of reads that replace old numbers and have not ended. */
+let updates = 0;
+/** Counts the probes and the checks of the session, so that a late answer is ignored. */
+let checks = 0;
 /** Who is signed in. */
 let session = null;
 /** The page that the bare address shows to a key with the scope read. */
@@ -49,6 +60,7 @@ function viewOf(hash) {
 }
 
 function show({ focus }) {
+  const [title, control] = [view?.title, document.activeElement.id];
   view?.close?.();
   try {
     view = viewOf(location.hash);
@@ -69,7 +81,9 @@ function show({ focus }) {
   }
   main.replaceChildren(view.element);
   if (live) (view.update ?? view.watch)?.(live);
-  if (focus) main.focus();
+  showConnection();
+  // A field that has changed the address of its page keeps the focus.
+  if (focus) ((title === view.title && document.getElementById(control)) || main).focus();
   const { element, close } = view;
   let list;
   const end = repeat(async () => {
@@ -87,9 +101,35 @@ function offerTabs() {
   }
 }
 
-function setConnection(state, text) {
+/** The state of the numbers on the page, and its words. */
+function freshness() {
+  if (link === "lost") return ["lost", "No connection. Values are old."];
+  if (updates > 0) return ["updating", "Updating…"];
+  if (link === "") return ["", ""];
+  return hasBroken() || main.querySelector(".old") ? ["old", "Some values are old."] : ["live", "Live"];
+}
+
+function showConnection() {
+  const [state, text] = freshness();
   connection.dataset.state = state;
+  main.classList.toggle("old", state === "lost" || state === "updating");
   setText(connection, text);
+}
+
+/** Reads numbers again. The page is not called live until they have come. */
+async function update(which) {
+  updates++;
+  showConnection();
+  await catchUp(which);
+  updates--;
+  showConnection();
+}
+
+function setLink(next) {
+  const isBack = link === "lost" && next === "up";
+  link = next;
+  if (isBack) update("all");
+  else showConnection();
 }
 
 function stop() {
@@ -102,26 +142,48 @@ function retry() {
   stop();
   live = null;
   view?.lost?.();
-  setConnection("lost", "No connection. Values are old.");
+  setLink("lost");
   overdue = setTimeout(begin, RETRY_MS);
 }
 
-/** Follows the events of the service: one each second. */
+/** Asks whether the service answers, at no cost to the key's rate limit. The view's own reads notice a revoked key. */
+async function probe() {
+  const check = ++checks;
+  const status = await request("healthz", { limitMs: SILENCE_MS }).then(() => 200, (failure) => failure.status);
+  if (check !== checks) return;
+  if (status === 200) follow();
+  else if (status === 0 || status >= 500) retry();
+  // A proxy may keep this route to itself.
+  else begin();
+}
+
+/** Follows the events of the service, one each second. A key that may not see them probes instead. */
 function follow() {
   stop();
-  if (!may(session, "metrics")) return setConnection("", "");
   // A browser has few connections to one service, and every tab would keep one.
   if (document.hidden) return;
+  if (!may(session, "metrics")) {
+    overdue = setTimeout(probe, RETRY_MS);
+    return setLink("up");
+  }
   source = new EventSource(urlOf("dashboard/live"));
   source.onmessage = ({ data }) => {
     clearTimeout(overdue);
     overdue = setTimeout(retry, SILENCE_MS);
     live = JSON.parse(data);
-    setConnection("live", "Live");
     (view?.update ?? view?.watch)?.(live);
+    setLink("up");
   };
   source.onerror = retry;
   overdue = setTimeout(retry, SILENCE_MS);
+}
+
+/** Why a pasted text is no key. A browser would not even send most such characters. */
+function flawOf(key) {
+  const quotes = new Set(key.match(/[\p{Quotation_Mark}`]/gu));
+  if (quotes.size) return `The key has quotes: ${[...quotes].join(" ")}. Paste it without them.`;
+  const code = key.match(/[^!-~]/u)?.[0].codePointAt(0).toString(16).toUpperCase().padStart(4, "0");
+  return code && `The key has a space or another character that no key has (U+${code}). Copy it again.`;
 }
 
 /** Asks for an API key. */
@@ -129,22 +191,29 @@ function signIn() {
   stop();
   view?.close?.();
   view = live = session = null;
+  checks++;
   offerTabs();
-  setConnection("", "");
+  setLink("");
   account.replaceChildren();
+  refusal.replaceChildren();
   const key = h("input", { type: "password", id: "key", required: true, autocomplete: "current-password", spellcheck: "false" });
   const answer = h("div", { role: "alert" });
+  const refuse = (reason) => {
+    setText(answer, reason);
+    key.select();
+    reveal(answer);
+  };
   const submit = async (event) => {
     event.preventDefault();
+    const flaw = flawOf(key.value.trim());
+    if (flaw) return refuse(flaw);
     // A proxy with basic authentication needs Authorization for itself.
     const headers = { "Headcount-Key": key.value.trim() };
     try {
       await request("dashboard/session", { method: "POST", headers });
       await begin();
     } catch (failure) {
-      const isWrong = failure.status === 401;
-      setText(answer, isWrong ? "This key is wrong, revoked or expired." : `${failure.message}. ${failure.detail}`);
-      key.select();
+      refuse(failure.status === 401 ? "This key is wrong, revoked or expired." : `${failure.message}. ${(failure.status && failure.detail) || "Try again."}`);
     }
   };
   document.title = "Sign in · Headcount";
@@ -160,9 +229,16 @@ function signIn() {
   key.focus();
 }
 
+/** Only the service can remove the cookie, which scripts cannot touch. */
 async function signOut() {
-  await request("dashboard/session", { method: "DELETE" }).catch(() => {});
-  await begin();
+  refusal.replaceChildren();
+  try {
+    await request("dashboard/session", { method: "DELETE", limitMs: SILENCE_MS });
+    signIn();
+  } catch (failure) {
+    const advice = `${failure.message}. Sign out again later, or delete this site's cookies.`;
+    refill(refusal, h("div", { role: "alert" }, trouble("You are still signed in", advice)));
+  }
 }
 
 /**
@@ -176,22 +252,32 @@ async function findHome(signedIn) {
     if (failure.status === 401) throw failure;
   });
   const hasOne = page?.exact && page.tenants.length === 1 && !page.next_cursor;
-  return hasOne ? `#/tenants/${encodeURIComponent(page.tenants[0].tenant)}` : "#/usage";
+  return hasOne ? pageOf(page.tenants[0].tenant) : "#/usage";
 }
 
 /** Finds out who is signed in, and shows the page or the form. */
 async function begin() {
+  const check = ++checks;
   let found;
   try {
-    found = await request("dashboard/session", { limitMs: 5000 });
+    found = await request("dashboard/session", { limitMs: SILENCE_MS });
+    // A proxy may answer with a page of its own.
+    if (!found) throw new Failure(0, "The answer broke off", "This page tries again.");
     if (found.key !== session?.key) home = await findHome(found);
   } catch (failure) {
-    if (failure.status === 401) return;
+    if (failure.status === 401 || check !== checks) return;
     if (!view) refill(main, trouble(failure.message, failure.detail));
-    return retry();
+    if (failure.status !== 429) return retry();
+    // The service answers, although the key is over its limit.
+    if (session) follow();
+    else overdue = setTimeout(begin, RETRY_MS);
+    return;
   }
+  if (check !== checks) return;
   const isSame = view != null && JSON.stringify(found) === JSON.stringify(session);
   session = found;
+  // A new view reads its numbers anyway.
+  if (!isSame) link = "";
   offerTabs();
   follow();
   // What the user has typed stays.
@@ -209,9 +295,17 @@ addEventListener("hashchange", () => {
 });
 document.addEventListener("visibilitychange", () => {
   if (!session) return;
-  if (document.hidden) stop();
-  else begin();
+  if (document.hidden) {
+    stop();
+    if (link === "up") setLink("");
+  } else {
+    update("due");
+    begin();
+  }
 });
+// No event says that the computer has slept.
+setInterval(() => !document.hidden && isLate(SILENCE_MS) && update("due"), WAKE_MS);
+addEventListener(AGE_CHANGED, showConnection);
 document.querySelector(".skip").addEventListener("click", (event) => {
   event.preventDefault();
   main.focus();

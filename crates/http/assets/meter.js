@@ -1,12 +1,13 @@
 // A tenant's meter by period: reads it with its greatest groups, and says what the page shows and saves of it.
 // Invariant: names and dimensions stay text, amounts keep every digit, and a file has all groups.
 
-import { csvField, filePart, saveCsv } from "./csv.js";
+import { csvField, dimensionColumns, filePart, marksOf, saveCsv } from "./csv.js";
 import { amount } from "./decimal.js";
-import { h } from "./dom.js";
+import { figure, h } from "./dom.js";
 import { unexpired, withSince } from "./horizon.js";
 import { measurePhrase, namesEstimates, withoutEstimates } from "./measures.js";
-import { addDays, addressOf, instantLabel, periodLabel, spanOf, todayIn } from "./period.js";
+import { groupSuffix, pickedAt, pickedSpan } from "./narrowing.js";
+import { addressOf, allTime, instantLabel, periodLabel, spanOf, withinSpan } from "./period.js";
 import { GROUPS_MAX } from "./ranking.js";
 import { UNSTACKED, addsUp, amountsOf, contentOf, groupsOf, legendOf, seriesOf } from "./stacks.js";
 
@@ -49,35 +50,34 @@ async function readGroups(ask, query) {
   return { answer: await ask(new URLSearchParams(`${query}&top=${top}`)), hasAll: false };
 }
 
-/** @type {(answer: Answer, by: string[]) => {head: string, row: (group: Group) => string, name: string}} */
-function fileOf(answer, by) {
+/** @type {(answer: Answer, by: string[], where: string[]) => {head: string, row: (group: Group) => string, name: string}} */
+function fileOf(answer, by, where) {
   const { tenant, meter, measure, of, buckets, exact } = answer;
-  const last = of ? `,${csvField(of)}` : "";
-  const [before, after] = [["tenant", "meter", "measure"], ["from", "to", "value", "exact", ...(of ? ["of"] : [])]];
-  // As in `headcount usage`. No dimension has a colon in its name, so no two columns have one name.
-  const columns = by.map((name) => ([...before, ...after].includes(name) ? `dimension:${name}` : name));
-  const head = [...before, ...columns, ...after].map(csvField);
+  const marks = marksOf({ where });
+  const last = [...(of ? [of] : []), ...marks.cells].map((cell) => `,${csvField(cell)}`).join("");
+  const [before, after] = [["tenant", "meter", "measure"], ["from", "to", "value", "exact", ...(of ? ["of"] : []), ...marks.head]];
+  const head = [...before, ...dimensionColumns(by, [...before, ...after]), ...after].map(csvField);
   const row = (/** @type {Group} */ { names, values }) => {
     const labels = [tenant, meter, measure, ...names].map((name) => csvField(name ?? "")).join();
     // An amount is a number even with its minus, so it gets no mark.
     return buckets.map(({ from, to }, at) => `${labels},${from},${to},${values[at] ?? ""},${exact}${last}`).join("\n");
   };
-  return { head: head.join(), row, name: `${[meter, tenant].map(filePart).join("-")}-${buckets[0].from.slice(0, 10)}.csv` };
+  return { head: head.join(), row, name: `${[meter, tenant].map(filePart).join("-")}-${buckets[0].from.slice(0, 10)}${marks.suffix}.csv` };
 }
 
-/** @type {(answer: Answer, by: string[]) => void} Saves an answer that has all groups. */
-function save(answer, by) {
-  const { head, row, name } = fileOf(answer, by);
+/** @type {(answer: Answer, by: string[], where: string[]) => void} Saves an answer that has all groups. */
+function save(answer, by, where) {
+  const { head, row, name } = fileOf(answer, by, where);
   const groups = by.length ? groupsOf(answer, by) : [{ names: [], ...amountsOf(answer) }];
   saveCsv([head, ...groups.map(row)].map((line) => `${line}\n`), name);
 }
 
-/** @type {(answer: Answer, by: string[], query: URLSearchParams) => import("./download.js").Listing} All groups of a ranked answer. */
-const listingOf = (answer, by, query) => ({
+/** @type {(answer: Answer, by: string[], where: string[], query: URLSearchParams) => import("./download.js").Listing} All groups of a ranked answer. */
+const listingOf = (answer, by, where, query) => ({
   // Only exact pages are saved.
-  ...fileOf({ ...answer, exact: true }, by),
+  ...fileOf({ ...answer, exact: true }, by, where),
   route: "tenant/meter",
-  query: new URLSearchParams({ ...Object.fromEntries(query), tenant: answer.tenant, to: spanOf(answer.buckets).to }),
+  query: new URLSearchParams([...[...query].filter(([name]) => name !== "to"), ["tenant", answer.tenant], ["to", spanOf(answer.buckets).to]]),
   unit: "group",
   entriesOf: (/** @type {Answer} */ page) => groupsOf(page, by),
   limits: DOWNLOAD_LIMITS,
@@ -93,15 +93,13 @@ function whereOf(groups, by) {
   return groups.length === 1 || bytes <= WHERE_BYTES_MAX ? where : null;
 }
 
-/** @type {(answer: Answer, isCut: boolean) => (HTMLElement | string)[]} */
-const headlineOf = ({ total, meter, measure, of, exact, buckets, tz }, isCut) => [
-  of && total !== "0"
-    ? h("button", { class: "total", title: "List the counted values" }, amount(total))
-    : h("span", { class: "total" }, amount(total)),
+/** @type {(answer: Answer, period: string, where: string[]) => (HTMLElement | string)[]} */
+const headlineOf = ({ total, meter, measure, of, exact }, period, where) => [
+  of && total !== "0" ? figure(amount(total), "button", { title: "List the counted values" }) : figure(amount(total)),
   " ",
   ...measurePhrase({ meter, measure, of }, total),
   exact ? "" : " (not exact)",
-  h("span", { class: "quiet" }, ` · ${periodLabel(buckets, tz, isCut)}`),
+  h("span", { class: "quiet" }, ` · ${period}`, groupSuffix(where)),
 ];
 
 /**
@@ -118,25 +116,52 @@ export async function needsFilter(query, listMeters) {
   return !known || namesEstimates(known.dimensions);
 }
 
+/** @type {(query: URLSearchParams, where: string[]) => URLSearchParams} */
+const filtered = (query, where) => new URLSearchParams([...query, ...where.map((filter) => ["where", filter])]);
+
+/**
+ * Reads the chart, the ranking of the picked bar, and the figure of the picked bar and group. A filter on a dimension
+ * that is not grouped by narrows all three.
+ * @param {Ask} ask
+ * @param {URLSearchParams} chosen
+ * @param {import("./narrowing.js").Narrowing} narrowing
+ * @param {boolean} isFiltered Whether to leave out estimates.
+ */
+async function readNarrowed(ask, chosen, { bar, where }, isFiltered) {
+  const by = chosen.get("by")?.split(",") ?? [];
+  const ofGroup = where.filter((filter) => by.includes(filter.split(":")[0]));
+  const ofAll = where.filter((filter) => !ofGroup.includes(filter));
+  const query = isFiltered ? withoutEstimates(filtered(chosen, ofAll)) : filtered(chosen, ofAll);
+  const whole = await readGroups(ask, query);
+  const span = pickedSpan(whole.answer.buckets, bar) ?? spanOf(whole.answer.buckets);
+  const ranking = span.from === bar ? await readGroups(ask, withinSpan(query, span)) : whole;
+  const ungrouped = filtered(withinSpan(query, span), ofGroup);
+  ungrouped.delete("by");
+  return { query, by, ofAll, span, whole, ranking, lead: ofGroup.length ? await ask(ungrouped) : ranking.answer };
+}
+
 /**
  * Reads a period, and returns the parts of the page for it.
  * @param {Ask} ask
  * @param {URLSearchParams} chosen
- * @param {boolean} isFiltered Whether to leave out estimates.
+ * @param {{narrowing: import("./narrowing.js").Narrowing, isFiltered: boolean, since: string}} options `since` is the
+ *   horizon, if the period begins earlier.
  */
-export async function readMeter(ask, chosen, isFiltered) {
-  const query = isFiltered ? withoutEstimates(chosen) : chosen;
-  const asked = query.get("by")?.split(",") ?? [];
-  const { answer, hasAll } = await readGroups(ask, query);
-  const { measure, of = "", buckets, exact, missing_partitions } = answer;
-  const groups = groupsOf(answer, asked);
+export async function readMeter(ask, chosen, { narrowing, isFiltered, since }) {
+  const { query, by, ofAll, span, whole: { answer, hasAll }, ranking, lead } = await readNarrowed(ask, withSince(chosen, since), narrowing, isFiltered);
+  const { tenant, meter, measure, of = "", tz, buckets } = answer;
+  const { exact, missing_partitions } = [answer, ranking.answer].find((it) => !it.exact) ?? lead;
+  const groups = groupsOf(answer, by);
   const series = seriesOf(groups, measure, hasAll ? null : amountsOf(answer));
-  const filtersOf = (/** @type {Group[]} */ some) => whereOf(some, asked);
-  const since = query.get("since");
-  const cut = since ? { since, from: query.get("from") ?? "" } : undefined;
-  const caption = { meter: answer.meter, measure, of, period: periodLabel(buckets, answer.tz, Boolean(cut)) };
+  // A picked group takes the place of the one before, and leaves the filters on other dimensions.
+  const filtersOf = (/** @type {Group[]} */ some) => whereOf(some, by)?.concat(ofAll) ?? null;
+  const isCut = Boolean(since) && span.from === buckets[0].from;
+  const period = periodLabel([span], tz, isCut);
+  const caption = { tenant, meter, measure, of, ...span, period, where: ofAll, exact: ranking.answer.exact };
+  // A link from the horizon would have bars that begin at its time of day.
+  const linkedFrom = isCut ? chosen.get("from") ?? "" : span.from;
   const meaning = [
-    since ? `Readings before ${instantLabel(since, answer.tz)} have expired.` : "",
+    since ? `Readings before ${instantLabel(since, tz)} have expired.` : "",
     MEANINGS[measure],
     series.length && !addsUp(measure) ? "Groups do not add up, so the largest are lines." : "",
     groups.length && !series.length ? UNSTACKED : "",
@@ -145,15 +170,15 @@ export async function readMeter(ask, chosen, isFiltered) {
     exact,
     missing_partitions,
     buckets,
-    headline: headlineOf(answer, Boolean(cut)),
+    headline: headlineOf(lead, period, narrowing.where),
     meaning: meaning.filter(Boolean).join(" "),
-    legend: legendOf(series, filtersOf),
-    grouping: { by: asked, groups, hasAll, total: answer.total, measure, caption, series, whereOf: filtersOf },
-    source: { tenant: answer.tenant, meter: answer.meter, of, tz: answer.tz, buckets, cut, isFiltered },
+    legend: legendOf(series, filtersOf, pickedAt(buckets, narrowing.bar)),
+    grouping: { by, groups: groupsOf(ranking.answer, by), hasAll: ranking.hasAll, total: ranking.answer.total, measure, caption, series, whereOf: filtersOf },
+    source: { tenant, meter, of, tz, ...span, linkedFrom, isFiltered, where: narrowing.where, since, period },
     content: contentOf(amountsOf(answer), series, measure),
     isEmpty: of ? answer.total === "0" : groups.length === 0 && buckets.every(({ value }) => value === (addsUp(measure) ? "0" : null)),
-    save: () => save(answer, asked),
-    listing: hasAll ? undefined : listingOf(answer, asked, query),
+    save: () => save(answer, by, ofAll),
+    listing: hasAll ? undefined : listingOf(answer, by, ofAll, query),
   };
 }
 
@@ -166,7 +191,7 @@ export async function readMeter(ask, chosen, isFiltered) {
  */
 export async function whyEmpty(ask, choice, page, signal) {
   const { meter, tz } = choice;
-  const ever = new URLSearchParams({ meter, measure: "count", from: "1979-12-01", to: addDays(todayIn(tz), 3), step: "month", tz });
+  const ever = new URLSearchParams({ meter, measure: "count", ...allTime(tz), step: "month" });
   const all = await unexpired(async (since) => ({ ...await ask(withSince(ever, since)), since })).catch(() => null);
   signal.throwIfAborted();
   const expired = all?.since ? ` Readings before ${instantLabel(all.since, tz)} have expired.` : "";

@@ -1,7 +1,10 @@
 // The overview: whether the service works, how much it does, and what is wrong.
 
+import { pageOf } from "./address.js";
 import { CONFLICTS, byName, moves } from "./counters.js";
-import { clock, count, duration, h, name, rate, refill, repeat, request, sentence, setText, trouble, urlOf } from "./dom.js";
+import { tableButton } from "./csv.js";
+import { clock, count, duration, h, name, rate, refill, request, sentence, setText, trouble, urlOf } from "./dom.js";
+import { markOld, repeat } from "./refresh.js";
 
 /** Seconds between two points of a chart. */
 const POINT_S = 5;
@@ -142,7 +145,10 @@ function growing(session) {
   const table = h("table", { class: "list", hidden: true },
     h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Tenant"), h("th", { scope: "col", class: "number" }, "New"))),
     rows);
-  const element = h("section", {}, h("h2", {}, "Growing fastest"), table, note);
+  let file;
+  const saving = tableButton("Download CSV", () => file);
+  saving.hidden = true;
+  const element = h("section", { class: "ranking" }, h("div", { class: "row" }, h("h2", {}, "Growing fastest"), saving), table, note);
   if (session.is_restricted) {
     setText(note, "The key is for some tenants only, and this compares all of them.");
     return { element, close: () => {} };
@@ -153,13 +159,17 @@ function growing(session) {
       const shown = answer.tenants.slice(0, 8);
       refill(rows, shown.map(({ tenant, new: added }) =>
         h("tr", {},
-          h("td", {}, h("a", { href: `#/tenants/${encodeURIComponent(tenant)}` }, name(tenant))),
+          h("td", {}, h("a", { href: pageOf(tenant) }, name(tenant))),
           h("td", { class: "number" }, count(added)))));
-      table.hidden = shown.length === 0;
+      const lines = shown.map(({ tenant, new: added }) => [tenant, added, answer.seconds, Boolean(answer.approximate)]);
+      file = { name: "growing", head: ["tenant", "new", "seconds", "approximate"], numeric: [], rows: lines };
+      table.hidden = saving.hidden = shown.length === 0;
+      markOld(table, false);
       const about = answer.approximate ? "About " : "";
       const total = `${about}${count(answer.new)} new items and readings in the last ${duration(answer.seconds * 1000)}`;
       setText(note, shown.length ? total : "No new items or readings in the last minutes.");
     } catch (failure) {
+      markOld(table, !table.hidden);
       setText(note, failure.detail ?? failure.message);
     }
   }, 5000);

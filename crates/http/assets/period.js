@@ -83,11 +83,17 @@ export function knownZone(timeZone) {
 /** @type {(timeZone: string) => string} */
 export const todayIn = (timeZone) => localTime(timeZone, Date.now()).slice(0, 10);
 
+/** @type {(tz?: string) => Span & {tz: string}} Covers every event and reading. */
+export const allTime = (tz = "UTC") => ({ from: "1979-12-01", to: addDays(todayIn(tz), 3), tz });
+
+/** @type {(bound: string) => boolean} Whether it begins with a day of the calendar. `Date` takes 30 February for 2 March. */
+const hasDay = (bound) => bound !== "" && addDays(bound.slice(0, 10), 0) === bound.slice(0, 10);
+
 /** @type {(bound: string, tz: string, shiftMs: number) => string} The day of a date or an instant; empty for other text. */
 function dayOf(bound, tz, shiftMs) {
   // An address turns the + of an offset into a space.
   const [, date, clock = "00:00", offset] = /^(\d{4}-\d\d-\d\d)(?:[T ]([\d:.]+)(Z|[ +-][\d:]+)?)?$/i.exec(bound) ?? [];
-  const ms = date ? Date.parse(`${date}T${clock}${offset?.replace(" ", "+") ?? "Z"}`) : NaN;
+  const ms = date && hasDay(date) ? Date.parse(`${date}T${clock}${offset?.replace(" ", "+") ?? "Z"}`) : NaN;
   return Number.isNaN(ms) ? "" : localTime(offset ? tz : "UTC", ms + shiftMs).slice(0, 10);
 }
 
@@ -117,11 +123,13 @@ export function choiceOf(address) {
 /** @type {(fields: Record<string, string>) => URLSearchParams} */
 const given = (fields) => new URLSearchParams(Object.entries(fields).filter(([, value]) => value));
 
-/** @type {(choice: Choice) => string} */
-export const addressOf = (choice) =>
-  `${given(choice.range ? { ...choice, from: "", to: "" } : choice)}`.replaceAll("%2F", "/");
+/** @type {(address: URLSearchParams) => string} */
+export const textOfAddress = (address) => String(address).replaceAll("%2F", "/");
 
-/** @param {Omit<Choice, "range">} choice */
+/** @type {(choice: Choice) => string} */
+export const addressOf = (choice) => textOfAddress(given(choice.range ? { ...choice, from: "", to: "" } : choice));
+
+/** @param {Choice} choice */
 function fittingStep({ from, to, measure, window }) {
   // A window of 30 must not turn from days into months with the range.
   if (window) return "day";
@@ -133,13 +141,39 @@ function fittingStep({ from, to, measure, window }) {
   return days > 190 ? "month" : "day";
 }
 
+/** @type {(choice: Choice) => string} Empty for one bucket. */
+export const stepOf = (choice) => (choice.step === "none" ? "" : choice.step || fittingStep(choice));
+
+/** @param {Choice} choice The service would speak of `from` and an excluded `to`, which the form does not show. */
+function checkDays(choice) {
+  const { range, from, to } = choice;
+  if (range && !RANGES.has(range)) throw new Failure(null, "The address has an unknown range", "Choose another.");
+  if (!from) throw new Failure(null, "The period has no first day", "Choose a first day or a range: from is missing in the address.");
+  for (const [which, bound] of [["first", from], ["last", to]]) {
+    if (bound && !hasDay(bound)) throw new Failure(null, `The ${which} day is not a date`, `The day “${bound}” does not exist. Choose one such as 2025-05-01.`);
+  }
+  const [first, last] = daysOf(choice);
+  if (first && last && last < first) {
+    throw new Failure(null, "The last day is before the first day", `Choose a last day on or after ${partsOf(first).date}.`);
+  }
+}
+
 /**
- * The parameters of the request. The service judges them.
+ * The parameters of the request. The service judges all but the days. It counts steps from `from`, so a period that
+ * begins within a month or year is asked for from the beginning of that, and is cut with `since`.
  * @param {Choice} choice
  */
-export function queryOf({ range, ...rest }) {
-  if (range && !RANGES.has(range)) throw new Failure(null, "The address has an unknown range", "Choose another.");
-  return given({ ...rest, step: rest.step === "none" ? "" : rest.step || fittingStep(rest) });
+export function queryOf(choice) {
+  checkDays(choice);
+  const [step, [day]] = [stepOf(choice), daysOf(choice)];
+  const first = day && (step === "month" ? `${day.slice(0, 8)}01` : step === "year" && `${day.slice(0, 5)}01-01`);
+  return given({ ...choice, range: "", step, ...(first && first !== choice.from && { from: first, since: choice.from }) });
+}
+
+/** @type {(query: URLSearchParams, span: Span) => URLSearchParams} Asks the same of a part of the period, as one bucket. */
+export function withinSpan(query, { from, to }) {
+  const others = [...query].filter(([name]) => !["from", "to", "since", "step", "window"].includes(name));
+  return new URLSearchParams([...others, ["from", from], ["to", to]]);
 }
 
 /** @param {string} time */

@@ -2,14 +2,20 @@
 // Invariant: names stay text, and floats give only the sizes of bars.
 
 import { changeOf } from "./change.js";
+import { dimensionColumns, filePart, marked, marksOf, tableButton } from "./csv.js";
 import { amount, paddingFor, unitsOf } from "./decimal.js";
-import { count, h, refill, setText } from "./dom.js";
+import { count, h, refill, reveal, setText } from "./dom.js";
 import { MEASURES, measurePhrase } from "./measures.js";
+import { groupSuffix } from "./narrowing.js";
 import { addsUp, colorOf, labelOf, nameOf } from "./stacks.js";
 
 /** @typedef {import("./stacks.js").Group} Group */
-/** @typedef {import("./stacks.js").Amounts & {label: Node, color: string, before?: string | null, totalHref?: string}} Line */
-/** @typedef {import("./measures.js").Measure & {meter: string, period: string}} Caption What the figures of a table measure. */
+/** @typedef {import("./stacks.js").Amounts & {names: (string | null)[], label: Node, color: string, before?: string | null, totalHref?: string}} Line */
+/**
+ * @typedef {import("./measures.js").Measure & import("./period.js").Span & {meter: string, period: string, exact: boolean,
+ *   tenant?: string, where?: string[], prefix?: string}} Caption What the figures of a table measure. `period` is the span in words.
+ */
+/** @typedef {{subjects: string[], lines: Line[], isRanked: boolean, whole: string | null, caption: Caption}} Ranking Shares are shown if `whole` is known. */
 /**
  * @typedef {object} Grouping
  * @property {string[]} by
@@ -25,6 +31,8 @@ import { addsUp, colorOf, labelOf, nameOf } from "./stacks.js";
 /** The most groups that are ranked, and the groups that are shown until the user asks for more. */
 export const GROUPS_MAX = 100;
 const FIRST_GROUPS = 10;
+/** With an amount of more characters, a phone's row has no room for a name beside it. */
+const SHORT_AMOUNT_MAX = 15;
 /** The height of a small chart in its own units, and the least of a bar that is not 0. */
 const SPARK_HEIGHT = 100;
 const BAR_HEIGHT_MIN = 3;
@@ -56,26 +64,44 @@ function spark(values, color) {
   }, svg("path", { class: "zero", d: `M0 ${zero}H${values.length}` }), svg("path", { d: bars.join("") }));
 }
 
-/** @type {(part: string | null, whole: string) => (Element | string)[]} With credits, a part may be no fraction of the whole. */
+/** @type {(part: string | null, whole: string | null) => bigint | null} In tenths of a percent. With credits, a part may be no fraction. */
+function tenthsOf(part, whole) {
+  const [units, all] = [unitsOf(part ?? "0"), unitsOf(whole ?? "0")];
+  return all <= 0n || units < 0n || units > all ? null : (units * 2000n + all) / (2n * all);
+}
+
+/** @type {(tenths: bigint | null) => string | null} */
+const percentOf = (tenths) => (tenths == null ? null : `${tenths / 10n}.${tenths % 10n}`);
+
+/** @type {(part: string | null, whole: string) => (Element | string)[]} */
 function shareOf(part, whole) {
-  const [units, all] = [unitsOf(part ?? "0"), unitsOf(whole)];
-  if (all <= 0n || units < 0n || units > all) return ["–"];
-  const tenths = (units * 2000n + all) / (2n * all);
+  const tenths = tenthsOf(part, whole);
+  if (tenths == null) return ["–"];
   const bar = svg("svg", { viewBox: "0 0 1000 1", preserveAspectRatio: "none", "aria-hidden": "true" },
     svg("rect", { width: String(tenths), height: "1" }));
-  return [tenths === 0n && units > 0n ? "<0.1%" : `${tenths / 10n}.${tenths % 10n}%`, bar];
+  return [tenths === 0n && unitsOf(part ?? "0") > 0n ? "<0.1%" : `${percentOf(tenths)}%`, bar];
 }
 
 /** @type {<Row extends {total: string | null}>(rows: Row[]) => Row[]} The greatest first, and unknown totals last. */
 export const ranked = (rows) => rows.toSorted((a, b) =>
   (a.total == null || b.total == null ? Number(a.total == null) - Number(b.total == null) : Number(unitsOf(b.total) - unitsOf(a.total))));
 
-/**
- * @param {string} subject The heading of the names.
- * @param {Line[]} lines
- * @param {{isRanked: boolean, whole: string | null, caption: Caption}} options Shares are shown if `whole` is known.
- */
-export function rankingTable(subject, lines, { isRanked, whole, caption }) {
+/** @type {(ranking: Ranking, kind: string) => import("./csv.js").Table} */
+export function rankingFile({ subjects, lines, whole, caption }, kind) {
+  const { tenant, meter, measure, of, from, to, exact } = caption;
+  const [owner, numeric] = [tenant == null ? [] : [tenant], ["value", "percent", "before"]];
+  const [first, others] = [owner.map(() => "tenant"), ["meter", "measure", "of", "from", "to", ...numeric, "exact"]];
+  return marked({
+    name: [meter || "usage", ...owner, kind, from.slice(0, 10)].map(filePart).join("-"),
+    head: [...first, ...dimensionColumns(subjects, [...first, ...others, ...marksOf(caption).head]), ...others],
+    numeric,
+    rows: lines.map(({ names, total, before }) =>
+      [...owner, ...names, meter, measure, of, from, to, total, percentOf(tenthsOf(total, whole)), before, exact]),
+  }, caption);
+}
+
+/** @type {(ranking: Ranking, subject: string) => HTMLElement} `subject` is the heading of the names. */
+export function rankingTable({ lines, isRanked, whole, caption }, subject) {
   const [ofTotal, ofBefore] = [paddingFor(lines.map((line) => line.total)), paddingFor(lines.map((line) => line.before ?? null))];
   const [hasTrend, hasBefore] = [lines.some((line) => line.values.length > 1), lines.some((line) => line.before !== undefined)];
   /** @type {(line: Line, at: number) => HTMLElement} */
@@ -89,8 +115,10 @@ export function rankingTable(subject, lines, { isRanked, whole, caption }) {
     hasBefore ? h("td", { class: "number delta" }, changeOf(total, before)) : null);
   /** @type {(label: string, kind: string, isShown?: boolean) => HTMLElement | null} */
   const head = (label, kind, isShown = true) => (isShown ? h("th", { scope: "col", class: kind }, label) : null);
-  return h("table", { class: "list totals" },
-    h("caption", { class: "quiet" }, measurePhrase(caption), ` · ${caption.period}`),
+  const isLong = lines.some(({ total, before = null }) =>
+    [amount(total) + (ofTotal(total) ?? ""), changeOf(total, before)].some((text) => text.length > SHORT_AMOUNT_MAX));
+  return h("table", { class: `list totals${isLong ? " long" : ""}` },
+    h("caption", { class: "quiet" }, measurePhrase(caption), ` · ${caption.period}`, groupSuffix(caption.where)),
     h("thead", {}, h("tr", {},
       head("#", "rank", isRanked), head(subject, "subject"), head("Trend", "trend", hasTrend),
       head(caption.meter ? MEASURES[caption.measure] : "Ids", "number amount"),
@@ -105,7 +133,7 @@ const linesOf = ({ groups, series, whereOf }) => ranked(groups).map((group) => {
 });
 
 /**
- * The groups of a meter, ranked. New numbers keep the focus, and keep the table unfolded.
+ * The groups of a meter, ranked. New numbers keep the table unfolded.
  * @param {"h2" | "h3"} heading
  */
 export function groupRanking(heading) {
@@ -114,7 +142,10 @@ export function groupRanking(heading) {
   let isUnfolded = false;
   const [title, hint, table] = [h(heading), h("span", { class: "quiet" }), h("div")];
   const more = h("button", { class: "plain" });
-  const element = h("div", { class: "ranking groups", hidden: true }, h("div", { class: "row" }, title, hint), table, more);
+  /** @type {Ranking | undefined} */
+  let drawn;
+  const saving = tableButton("Download groups", () => drawn && rankingFile(drawn, "groups"));
+  const element = h("div", { class: "ranking groups", hidden: true }, h("div", { class: "row" }, title, hint, saving), table, more);
   const draw = () => {
     element.hidden = !shown?.groups.length;
     if (!shown?.groups.length) return table.replaceChildren();
@@ -122,21 +153,20 @@ export function groupRanking(heading) {
     const lines = linesOf(shown).slice(0, isUnfolded ? GROUPS_MAX : FIRST_GROUPS);
     setText(title, `${hasAll && lines.length === groups.length ? "Ranked" : `Top ${lines.length}`} by ${by.join(", ")}`);
     setText(hint, whereOf ? `Choose a name for its ${measure === "distinct" ? "values" : "readings"}.` : "");
-    const buttons = () => [...table.querySelectorAll("button")];
-    const focused = buttons().find((button) => button === document.activeElement)?.dataset.where;
-    refill(table, rankingTable(by.join(", "), lines, { isRanked: true, whole: addsUp(measure) ? total : null, caption }));
-    buttons().find((button) => button.dataset.where === focused)?.focus({ preventScroll: true });
+    drawn = { subjects: by, lines, isRanked: true, whole: addsUp(measure) ? total : null, caption };
+    refill(table, rankingTable(drawn, by.join(", ")));
     more.hidden = groups.length <= FIRST_GROUPS;
     setText(more, isUnfolded ? "Fewer groups" : "More groups");
   };
   more.addEventListener("click", () => {
     isUnfolded = !isUnfolded;
     draw();
-    if (!isUnfolded) element.scrollIntoView({ block: "nearest" });
+    if (!isUnfolded) reveal(element);
   });
   const show = (/** @type {Grouping | undefined} */ next) => {
     shown = next;
+    saving.disabled = false;
     draw();
   };
-  return { element, show };
+  return { element, show, expire: () => (saving.disabled = true) };
 }

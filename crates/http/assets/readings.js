@@ -1,23 +1,18 @@
 // The readings below a meter's chart: newest first, in pages, and narrowed by a bar or a group. Below a distinct
 // count, the list has the counted values instead.
-// Invariant: the rows and the download are those of the narrowing that is shown, which the address has too.
+// Invariant: the rows and the download are those of the narrowing that is shown, which the list names.
 
 import { COUNTED } from "./counted.js";
-import { Failure, h, name, refill, setText, trouble } from "./dom.js";
+import { Failure, h, refill, reveal, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
 import { tableOf } from "./entries-view.js";
 import { listingOf, readPage } from "./entries.js";
 import { announceExpiry } from "./horizon.js";
+import { groupSuffix } from "./narrowing.js";
 import { warning } from "./notices.js";
-import { spanLabel, spanOf } from "./period.js";
 
 /** @typedef {import("./entries.js").Page} Page */
-/**
- * @typedef {{tenant: string, meter: string, of: string, tz: string, buckets: import("./period.js").Span[],
- *   isFiltered: boolean, cut?: {from: string, since: string}}} Source
- *   What the chart shows. `isFiltered` leaves out estimates. `cut` has the chosen beginning and the later horizon.
- */
-/** @typedef {{bar: string, where: string[]}} Narrowing `bar` is the beginning of a bucket, or empty. */
+/** @typedef {import("./counted.js").Selection & {since: string, period: string}} Source `since` is the horizon, if it cuts the chart. */
 /** @typedef {import("./notices.js").Exactness & {rows: HTMLElement | null, remark: string, next_cursor?: string}} Shown */
 /**
  * @typedef {object} Kind What differs between the lists of readings and of counted values.
@@ -28,25 +23,9 @@ import { spanLabel, spanOf } from "./period.js";
  * @property {(selection: import("./counted.js").Selection, cursor: string, signal: AbortSignal) => Promise<Shown>} read
  * @property {(selection: import("./counted.js").Selection) => import("./download.js").Listing} listingOf
  */
-/**
- * @typedef {object} Host The page around the list.
- * @property {Pick<ReturnType<typeof import("./bars.js").bars>, "offer">} chart
- * @property {HTMLElement} legend Each of its buttons has a group's `where` in `data-where`, as JSON.
- * @property {HTMLElement} ranking Has such buttons too, which also move to the list.
- * @property {HTMLElement} total A button in it leads to the whole list.
- * @property {() => Narrowing} narrowing
- * @property {(narrowing: Narrowing) => void} narrow Writes it to the address.
- */
 
 /** The pages that "Newer" goes back through. From the earliest of them, it goes to the first. */
 const CURSORS_MAX = 1000;
-
-/** @type {(where: string[]) => (Node | string)[]} */
-const groupLabel = (where) => where.flatMap((it, at) => {
-  const [dimension, text] = [it.slice(0, it.indexOf(":") + 1), it.slice(it.indexOf(":") + 1)];
-  const isNamed = at > 0 && where[at - 1].startsWith(dimension);
-  return [at ? ", " : "", ...(isNamed ? [] : [name(dimension), " "]), text ? name(text) : h("i", {}, "(none)")];
-});
 
 /** @type {(page: Page, isFirst: boolean) => string} */
 function remarkOf({ readings, exact, next_cursor: next }, isFirst) {
@@ -69,8 +48,7 @@ const READINGS = {
   listingOf,
 };
 
-/** @param {Host} host */
-export function readings(host) {
+export function readings() {
   /** @type {Source | undefined} */
   let source;
   /** @type {Shown | undefined} */
@@ -81,24 +59,19 @@ export function readings(host) {
   let isChartEmpty = false;
   let running = new AbortController();
 
-  const barAt = () => source?.buckets.findIndex((it) => it.from === host.narrowing().bar) ?? -1;
   const selection = () => {
     if (!source) throw new Failure(null, "The period is not known yet");
-    const { tenant, meter, of, tz, buckets, cut, isFiltered } = source;
-    const { from, to } = buckets[barAt()] ?? spanOf(buckets);
-    // A link from the horizon would have bars that begin at its time of day.
-    const linkedFrom = cut && from === buckets[0].from ? cut.from : from;
-    return { tenant, meter, of, tz, from, to, linkedFrom, isFiltered, where: host.narrowing().where };
+    return source;
   };
   const saving = download("Download readings", () => kind.listingOf(selection()));
   const title = h("h3", { tabindex: -1 }, "Readings");
-  const [filters, problem, table] = [h("div", { class: "row filters" }), h("div", { role: "status" }), h("div")];
+  const [caption, problem, table] = [h("p", { class: "quiet" }), h("div", { role: "status" }), h("div")];
   const remark = h("p", { class: "quiet", role: "status" });
   const newer = h("button", { class: "plain", onclick: () => turnPage(cursors.slice(0, -1)) }, "Newer");
   const older = h("button", { class: "plain", onclick: () => page?.next_cursor && turnPage([...cursors, page.next_cursor]) }, "Older");
   const pages = h("nav", { class: "pages", "aria-label": "Pages of the readings", hidden: true }, newer, older);
   const element = h("div", { class: "box readings", hidden: true },
-    h("div", { class: "row" }, title, saving.button), filters, saving.status, problem, remark, table, pages);
+    h("div", { class: "row" }, title, saving.button), caption, saving.status, problem, remark, table, pages);
   saving.button.className = "plain";
 
   const load = async () => {
@@ -134,56 +107,13 @@ export function readings(host) {
     table.inert = true;
     if (!table.firstChild) setText(remark, "Loading…");
   };
-  /** @param {string[]} next */
-  const restartAt = (next) => {
+  /** @param {string[]} next The buttons are below the rows, and the new page is read from its top. */
+  const turnPage = (next) => {
+    reveal(title);
     expire();
     cursors = next.slice(-CURSORS_MAX);
     load();
   };
-  /** @param {string[]} next The buttons are below the rows, and the new page is read from its top. */
-  const turnPage = (next) => {
-    title.scrollIntoView({ block: "nearest" });
-    restartAt(next);
-  };
-  /** @param {Partial<Narrowing>} change */
-  const narrow = (change) => {
-    if (!source) return;
-    host.narrow({ ...host.narrowing(), ...change });
-    saving.cancel();
-    mark();
-    restartAt([]);
-  };
-  /** @type {(label: (Node | string)[], change: Partial<Narrowing>) => HTMLElement} */
-  const filter = (label, change) => {
-    const onclick = () => [title.focus(), narrow(change)];
-    return h("button", { class: "plain", onclick }, h("span", { class: "hidden" }, "Remove the filter "), label);
-  };
-  /** Shows the narrowing in the chart, in its legend and above the rows. */
-  const mark = () => {
-    if (!source) return;
-    const [{ buckets }, at, { where }] = [source, barAt(), host.narrowing()];
-    host.chart.offer({ at, noun: kind.noun, pick: (picked) => narrow({ bar: picked === at ? "" : buckets[picked].from }) });
-    const groups = [...host.legend.querySelectorAll("button")];
-    for (const group of groups) group.ariaPressed = String(group.dataset.where === JSON.stringify(where));
-    const set = [at < 0 ? null : filter([spanLabel(buckets[at])], { bar: "" }), where.length ? filter(groupLabel(where), { where: [] }) : null];
-    const hint = `${kind.order}. Choose a bar${groups.length ? " or a group" : ""} to narrow them.`;
-    refill(filters, set.some(Boolean) ? set : h("span", { class: "quiet" }, hint));
-  };
-  host.legend.addEventListener("click", ({ target }) => {
-    const group = target instanceof Element ? target.closest("button") : null;
-    if (group?.dataset.where) narrow({ where: group.ariaPressed === "true" ? [] : JSON.parse(group.dataset.where) });
-  });
-  /** @param {string[]} where The list then has all that is behind a number of the whole period. */
-  const goTo = (where) => {
-    narrow({ bar: "", where });
-    title.focus();
-    title.scrollIntoView();
-  };
-  host.ranking.addEventListener("click", ({ target }) => {
-    const where = target instanceof Element && target.closest("button")?.dataset.where;
-    if (where) goTo(JSON.parse(where));
-  });
-  host.total.addEventListener("click", ({ target }) => target instanceof HTMLButtonElement && goTo([]));
   /** @param {Kind} next */
   const switchTo = (next) => {
     if (kind === next) return;
@@ -196,18 +126,24 @@ export function readings(host) {
 
   return {
     element,
-    /** @type {(next: Source, isEmpty: boolean) => void} Follows a new answer of the chart. A later page stays as it is. */
-    show(next, isEmpty) {
+    /** @type {(next: Source, isEmpty: boolean) => Promise<void>} Follows a new answer of the chart. Ends once no old rows look current. */
+    async show(next, isEmpty) {
       // The rows and the cursor of a later page may have expired.
-      if (next.cut?.since !== source?.cut?.since) cursors = [];
+      if (next.since !== source?.since) cursors = [];
       [source, isChartEmpty] = [next, isEmpty];
       switchTo(next.of ? COUNTED : READINGS);
       refill(title, kind.titleOf(next.of));
       saving.button.disabled = false;
       element.hidden &&= isEmpty;
-      mark();
-      if (!page) expire();
-      if (!page || cursors.length === 0) load();
+      refill(caption, `${kind.order} · ${next.period}`, groupSuffix(next.where));
+      if (page) return load();
+      // These rows are dimmed, so the chart need not wait for a slow list.
+      expire();
+      load();
+    },
+    focus() {
+      title.focus();
+      title.scrollIntoView();
     },
     /** Ends all requests, until the next `show`. */
     stop() {
@@ -215,7 +151,6 @@ export function readings(host) {
       [source, cursors] = [undefined, []];
       saving.cancel();
       saving.button.disabled = true;
-      host.chart.offer(null);
     },
   };
 }

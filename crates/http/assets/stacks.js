@@ -2,7 +2,7 @@
 // Invariant: floats give only heights. Every amount that is written is exact, and only amounts that add up are stacked.
 
 import { amount, magnitude, textOf, unitsOf } from "./decimal.js";
-import { count, h } from "./dom.js";
+import { count, digits, h } from "./dom.js";
 import { MEASURES } from "./measures.js";
 
 /** @typedef {{total: string | null, values: (string | null)[]}} Amounts Of the period, and of each bucket. */
@@ -38,9 +38,11 @@ export const groupsOf = ({ groups = [] }, by) =>
 /** @type {(group: Group) => Pick<Series, "label" | "isOwn">} */
 export const labelOf = ({ names }) => ({ label: names.map((name) => name ?? "(none)").join(", "), isOwn: names.every((name) => name == null) });
 
-/** @type {(group: Group, series: Series[]) => string} */
-export const colorOf = (group, series) =>
-  series.find((it) => it.groups.includes(group))?.color ?? (series.length ? "--chart-other" : "--chart-1");
+/** @type {(group: Group, series: Series[]) => string} The group may be that of another answer, for a picked bar. */
+export function colorOf(group, series) {
+  const isSame = (/** @type {Group} */ { names }) => names.every((name, at) => name === group.names[at]);
+  return series.find((it) => it.groups.some(isSame))?.color ?? (series.length ? "--chart-other" : "--chart-1");
+}
 
 /** @type {(groups: Amounts[], measure: string) => Amounts} */
 const folded = (groups, measure) => ({
@@ -106,10 +108,11 @@ export const nameOf = ({ label, isOwn }) => (isOwn ? h("i", {}, label) : h("bdi"
 /**
  * @param {Series[]} series
  * @param {(groups: Group[]) => string[] | null} whereOf What selects the readings of a series. With that, it is a button.
+ * @param {number} at The picked bar, whose amounts are shown, or -1 for those of the period.
  */
-export function legendOf(series, whereOf) {
+export function legendOf(series, whereOf, at) {
   const entry = (/** @type {Series} */ it) => {
-    const [where, label] = [whereOf(it.groups), [nameOf(it), " ", h("span", { class: "quiet" }, amount(it.total))]];
+    const [where, label] = [whereOf(it.groups), [nameOf(it), " ", digits(amount(at < 0 ? it.total : it.values[at]), "quiet")]];
     return h("li", { "data-color": it.color }, where ? h("button", { "data-where": JSON.stringify(where) }, label) : h("span", {}, label));
   };
   return series.length === 0 ? null : h("ul", { class: "legend", "aria-label": "Groups" }, series.map(entry));

@@ -3,10 +3,11 @@
 // Invariant: a read of a tenant takes at most 1 + 2 × METERS_MAX requests, one at a time, and a sum that is not exact says so.
 
 import { amount } from "./decimal.js";
-import { Failure, count, h, read, refreshing } from "./dom.js";
+import { Failure, count, digits, h, read } from "./dom.js";
 import { unexpired, withSince } from "./horizon.js";
 import { measurePhrase, preferredMeasure, withoutEstimates } from "./measures.js";
-import { addDays, todayIn } from "./period.js";
+import { allTime } from "./period.js";
+import { pauseAfter, refreshing } from "./refresh.js";
 
 /** @typedef {{meter: string, measure: string, of?: string, total: string | null, exact: boolean}} Sum */
 /** @typedef {{sums: Sum[], more: number, since: string}} Sums `more` meters are left out. `since` is the horizon, or empty. */
@@ -14,11 +15,6 @@ import { addDays, todayIn } from "./period.js";
 /** The meters of a tenant that are summed, and the tenants of one round. */
 const METERS_MAX = 3;
 const TENANTS_MAX = 50;
-/** The least pause between two rounds, in milliseconds, and as a multiple of the time that the first took. */
-const REFRESH_MS = 60_000;
-const PAUSE_FACTOR = 20;
-/** Before every reading. */
-const BEGINNING = "1979-12-01";
 
 /** @type {(tenant: string, since: string, signal: AbortSignal) => Promise<Sums>} */
 async function readSums(tenant, since, signal) {
@@ -27,7 +23,7 @@ async function readSums(tenant, since, signal) {
   const sums = [];
   for (const { meter } of meters.slice(0, METERS_MAX)) {
     const { measure, of } = preferredMeasure(meter);
-    const query = withSince(new URLSearchParams({ tenant, meter, from: BEGINNING, to: addDays(todayIn("UTC"), 3) }), since);
+    const query = withSince(new URLSearchParams({ tenant, meter, ...allTime() }), since);
     /** @type {(measured: Record<string, string>) => Promise<Sum>} */
     const ask = (measured) => read(`tenant/meter?${query}&${withoutEstimates(new URLSearchParams(measured))}`, signal);
     const sum = await ask({ measure, ...(of && { of }) }).catch((failure) => {
@@ -61,7 +57,7 @@ export function followSums(tenants, show, ended) {
       if (!(error instanceof Failure)) throw error;
       ended(error);
     }
-    return Math.max(REFRESH_MS, (performance.now() - began) * PAUSE_FACTOR);
+    return pauseAfter(began);
   }, signal);
   return () => running.abort();
 }
@@ -72,6 +68,23 @@ const restOf = (more) => (more ? h("span", { class: "quiet" }, `and ${count(more
 /** @type {(sums: Sums) => (HTMLElement | string | null)[]} For a row of the list. */
 export const phrasesOf = ({ sums, more }) => [
   ...sums.flatMap((sum) =>
-    [h("span", {}, `${amount(sum.total)} `, h("span", { class: "quiet" }, measurePhrase(sum, sum.total), sum.exact ? "" : " (not exact)")), " "]),
+    [h("span", {}, digits(amount(sum.total)), " ", h("span", { class: "quiet" }, measurePhrase(sum, sum.total), sum.exact ? "" : " (not exact)")), " "]),
   restOf(more),
 ];
+
+/**
+ * A page of the list: a row for each tenant and meter, or one for a tenant without meters.
+ * @param {{tenants: {tenant: string, count: number}[], exact: boolean}} page
+ * @param {Map<string, Sums>} found The sums of each tenant of the page.
+ * @returns {import("./csv.js").Table}
+ */
+export const sumsFile = ({ tenants, exact }, found) => ({
+  name: "tenants-page",
+  head: ["tenant", "ids", "meter", "measure", "of", "since", "value", "more_meters", "exact"],
+  numeric: ["value"],
+  rows: tenants.flatMap(({ tenant, count: ids }) => {
+    const { sums = [], since, more } = found.get(tenant) ?? {};
+    return (sums.length ? sums : [null]).map((sum) =>
+      [tenant, ids, sum?.meter, sum?.measure, sum?.of, since, sum?.total, more, exact && sum?.exact !== false]);
+  }),
+});

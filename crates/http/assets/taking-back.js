@@ -1,7 +1,7 @@
 // Voids an id, erases a tenant, and reopens its name. Nothing is voided or erased without a confirmation.
 // Invariant: an id is voided only after an exact look-up has found it among the items.
 
-import { Failure, count, h, request, setText } from "./dom.js";
+import { Failure, count, h, request, reveal, setText } from "./dom.js";
 
 /** How long the page waits for a reopening, which purges first, in milliseconds. */
 const REOPEN_MS = 3_600_000;
@@ -120,6 +120,7 @@ export async function takingBack(element, tenant, mayRead, changed) {
       setText(status, await work().catch(reason));
       isBusy = false;
       if (made.hidden) status.focus();
+      reveal(status);
       await Promise.all([changed(), showHoldings()]);
     };
     const made = h("form", { class: "box", onsubmit }, h("h2", {}, title), h("p", { class: "quiet" }, text), controls);

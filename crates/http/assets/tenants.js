@@ -1,11 +1,13 @@
 // The tenants: a list by prefix, and a page for each.
 
-import { csvField } from "./csv.js";
-import { count, h, may, name, rate, refill, repeat, replace, request, setText, trouble } from "./dom.js";
+import { pageOf } from "./address.js";
+import { csvField, marked, marksOf, tableButton } from "./csv.js";
+import { count, h, may, name, rate, refill, replace, request, reveal, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
 import { lookUp } from "./look-up.js";
 import { instantLabel } from "./period.js";
-import { followSums, phrasesOf } from "./sums.js";
+import { markOld, repeat } from "./refresh.js";
+import { followSums, phrasesOf, sumsFile } from "./sums.js";
 
 /** Tenants on a page of the list. */
 const PAGE = 50;
@@ -13,8 +15,6 @@ const PAGE = 50;
 const REFRESH_MS = 2000;
 /** Tenants in one request of a download, and in one that every release allows. */
 const DOWNLOAD_LIMITS = [10_000, 1000];
-
-const hrefOf = (tenant) => `#/tenants/${encodeURIComponent(tenant)}`;
 
 /** The address of the list with these parameters. Empty ones are left out. */
 function listHref(parameters) {
@@ -30,7 +30,7 @@ const whyUnsummed = (failure) => `Totals of readings may be old or missing. ${fa
 function row({ tenant, count: value }) {
   const cell = h("td", { class: "number" }, count(value));
   const sums = h("td", { class: "sums" });
-  const element = h("tr", {}, h("td", {}, h("a", { href: hrefOf(tenant) }, name(tenant))), sums, cell);
+  const element = h("tr", {}, h("td", {}, h("a", { href: pageOf(tenant) }, name(tenant))), sums, cell);
   const set = (next) => {
     value = next;
     setText(cell, value === 0 && sums.firstChild ? "" : count(value));
@@ -49,7 +49,7 @@ const listing = (prefix) => ({
   limits: DOWNLOAD_LIMITS,
   head: "tenant,count",
   row: ({ tenant, count }) => `${csvField(tenant)},${count}`,
-  name: "tenants.csv",
+  name: `tenants${marksOf({ prefix }).suffix}.csv`,
   command: "headcount export",
 });
 
@@ -80,22 +80,27 @@ export function tenants(parameters) {
   const pages = h("nav", { class: "pages", "aria-label": "Pages of the list" });
   const unsummed = h("div", { role: "status" });
   const saving = download("Download CSV", () => listing(prefix));
+  let page = null;
+  const savingPage = tableButton("Download this page", () => marked(sumsFile(page, sums), { prefix }));
+  savingPage.disabled = true;
   const element = h("div", {},
     h("h1", {}, "Tenants"),
     h("form", { class: "row", role: "search", onsubmit: go },
       h("label", { for: "prefix" }, "Begins with"), search,
-      h("button", {}, "Search"),
+      h("button", { id: "search" }, "Search"),
       h("label", { for: "order" }, "Order"), by,
-      saving.button),
+      saving.button, savingPage),
     saving.status, note, unsummed, table, pages);
 
   let shown = new Map();
   // By tenant. They outlast the rows, which are made anew whenever the order changes.
   let sums = new Map();
   let [stopSums, hasLeft] = [null, false];
+  const offerPage = () => (savingPage.disabled = sums.size === 0 || [...sums.values()].includes(undefined));
   const setSums = (tenant, found) => {
     sums.set(tenant, found);
     shown.get(tenant).setSums(found);
+    offerPage();
   };
   const sumUp = (listed) => {
     if (hasLeft || (listed.length === sums.size && listed.every(({ tenant }) => sums.has(tenant)))) return;
@@ -107,11 +112,14 @@ export function tenants(parameters) {
     stopSums = followSums(names, (tenant, found) => {
       if (found.sums.length && sumsHead.textContent !== sumsTitle(found.since)) {
         setText(sumsHead, sumsTitle(found.since));
-        // The other rows still have the sums of the previous heading.
-        for (const other of names) setSums(other, undefined);
+        // Sums of the previous heading go. A tenant without meters may have been read in this round already.
+        for (const other of names) if (sums.get(other)?.since !== found.since) setSums(other, undefined);
       }
       setSums(tenant, found);
-    }, (failure) => refill(unsummed, failure ? h("p", { class: "quiet" }, whyUnsummed(failure)) : null));
+    }, (failure) => {
+      refill(unsummed, failure ? h("p", { class: "quiet" }, whyUnsummed(failure)) : null);
+      markOld(rows, failure != null);
+    });
   };
   const close = repeat(async () => {
     try {
@@ -127,6 +135,9 @@ export function tenants(parameters) {
         sumUp(answer.tenants);
       }
       for (const { tenant, count } of answer.tenants) shown.get(tenant).set(count);
+      page = answer;
+      offerPage();
+      markOld(table, false);
       table.hidden = names.length === 0;
       const empty = prefix ? "No tenant begins like this." : "No tenant has items or readings yet.";
       const inexact = "These counts may lack items. See the overview.";
@@ -137,7 +148,8 @@ export function tenants(parameters) {
         cursor ? h("a", { href: listHref({ prefix, order }) }, "First page") : null,
         next ? h("a", { href: listHref({ prefix, order, cursor: next }) }, "Next page") : null);
     } catch (failure) {
-      refill(note, trouble(failure.message, failure.detail));
+      markOld(table, !table.hidden);
+      refill(note, trouble(table.hidden ? failure.message : `${failure.message}. The numbers below are old.`, failure.detail));
     }
   }, REFRESH_MS);
   const leave = () => {
@@ -163,6 +175,7 @@ function idForm(label, action, work) {
       const text = [failure.message, failure.detail].filter(Boolean).join(". ");
       setText(answer, isSilent ? "No answer. Send it again: an id counts once." : text);
     }
+    reveal(answer);
   };
   return h("form", { class: "box", onsubmit: submit },
     h("label", { for: id }, label),
@@ -231,10 +244,12 @@ export function tenant(tenant, parameters, session) {
         before = { count: answer.count, at };
       }
       setText(value, count(answer.count));
+      markOld(ids, false);
       ids.classList.toggle("none", answer.count === 0 && exact);
       setText(detail, answer.exact ? speed : `${speed}. The count may lack items: see the overview.`);
     } catch (failure) {
       ids.classList.remove("none");
+      markOld(ids, shown > 0);
       setText(detail, [failure.message, failure.detail].filter(Boolean).join(". "));
     }
   };

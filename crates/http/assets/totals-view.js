@@ -1,12 +1,15 @@
 // Tenants as a headline, a chart and a table.
 // Invariant: a grand total, a share or a rank covers all selected tenants, never only a page of them.
 
+import { pageOf } from "./address.js";
 import { changeOf } from "./change.js";
+import { filePart } from "./csv.js";
 import { amount, textOf, unitsOf } from "./decimal.js";
-import { count, h, name } from "./dom.js";
+import { count, digits, figure, h, name } from "./dom.js";
 import { measurePhrase } from "./measures.js";
-import { addressOf, periodLabel } from "./period.js";
-import { ranked, rankingTable } from "./ranking.js";
+import { narrowedAddress } from "./narrowing.js";
+import { periodLabel, spanOf, textOfAddress } from "./period.js";
+import { ranked } from "./ranking.js";
 import { addsUp, colorOf, contentOf, seriesOf } from "./stacks.js";
 
 /** @typedef {import("./totals.js").Row} Row */
@@ -34,41 +37,67 @@ export function headlineOf(totals, choice) {
   const tenants = tenantCount ? `${count(tenantCount)} ${tenantCount === 1 ? "tenant" : "tenants"} · ` : "";
   const change = grand ? changeOf(grand.total, grand.before) : "–";
   return [
-    grand ? h("span", { class: "total" }, amount(grand.total)) : "Each tenant's",
+    grand ? figure(amount(grand.total)) : "Each tenant's",
     " ",
     ...measurePhrase(choice, grand?.total),
     exact ? "" : " (not exact)",
     change === "–" ? null : " · ",
-    change === "–" ? null : h("span", { class: "change" }, change),
+    change === "–" ? null : digits(change, "change"),
     h("span", { class: "quiet" }, ` · ${tenants}${periodLabel(buckets, choice.tz, totals.isCut)}`),
   ];
 }
 
+/** @type {(totals: Totals) => (Row & {names: string[]})[]} */
+const rowsOf = ({ rows, isWhole }) => (isWhole ? ranked(rows) : rows).map((row) => ({ ...row, names: [row.tenant] }));
+
+/** @type {(choice: Choice) => string} Counts of ids stack as counts of readings do. */
+const measureOf = ({ meter, measure }) => (meter ? measure : "count");
+
 /**
- * The tables, and the content of the chart if there is one. The chart stacks the groups, or else the tenants if all are
- * listed. A table shares the colours of its stacks.
+ * The chart, if there is one. It stacks the groups, or else the tenants if all are listed.
  * @param {Totals} totals
  * @param {Choice} choice
  */
-export function viewOf(totals, choice) {
-  const { isWhole, isRanked } = totals;
+export function chartOf(totals, choice) {
   const { groups = [], hasAll = true } = totals.grand ?? {};
-  const rows = (isWhole ? ranked(totals.rows) : totals.rows).map((row) => ({ ...row, names: [row.tenant] }));
-  const [grand, measure] = [grandOf(totals, choice), choice.meter ? choice.measure : "count"];
-  const hasChart = grand && [grand, ...rows].some(({ values }) => values.some((it) => it !== "0"));
-  const ofGroups = hasChart && groups[0]?.values.length === grand.values.length ? seriesOf(groups, measure, hasAll ? null : grand) : [];
-  const series = hasChart && isWhole && !choice.by ? seriesOf(rows, measure) : ofGroups;
-  const lines = rows.map((row) => {
-    const href = `#/tenants/${encodeURIComponent(row.tenant)}?${addressOf(choice)}`;
+  const [rows, grand, measure] = [rowsOf(totals), grandOf(totals, choice), measureOf(choice)];
+  if (!grand || [grand, ...rows].every(({ values }) => values.every((it) => it === "0"))) return null;
+  const ofGroups = groups[0]?.values.length === grand.values.length ? seriesOf(groups, measure, hasAll ? null : grand) : [];
+  const ofTenants = totals.isWhole && !choice.by ? seriesOf(rows, measure) : [];
+  const series = [...ofTenants, ...ofGroups];
+  // The prefix keeps a name apart from the other columns.
+  const numeric = ["value", ...series.map(({ label }) => `${choice.by || "tenant"}:${label}`)];
+  const file = {
+    name: `${filePart(choice.meter || "usage")}-bars-${totals.buckets[0].from.slice(0, 10)}`,
+    head: ["meter", "measure", "from", "to", ...numeric, "exact"],
+    numeric,
+    rows: totals.buckets.map(({ from, to }, at) =>
+      [choice.meter, choice.measure, from, to, ...[grand, ...series].map(({ values }) => values[at]), totals.exact]),
+  };
+  return { content: contentOf(grand, series, measure), ofGroups, ofTenants, file, isUnstacked: groups.length > 0 && ofGroups.length === 0 };
+}
+
+/**
+ * The tables, which share the colours of the chart.
+ * @param {Totals} totals Of the picked bar, or of the whole period. It has a tenant.
+ * @param {Choice} choice
+ * @param {{bar: string, prefix: string}} selection
+ * @param {ReturnType<typeof chartOf>} chart
+ */
+export function tablesOf(totals, choice, { bar, prefix }, chart) {
+  const { isWhole, isRanked, buckets, exact } = totals;
+  const { groups = [], hasAll = true } = totals.grand ?? {};
+  const address = textOfAddress(narrowedAddress(choice, { bar, where: [] }));
+  const lines = rowsOf(totals).map((row) => {
+    const href = `${pageOf(row.tenant)}?${address}`;
     const before = totals.expiredBefore ? undefined : row.before;
-    return { ...row, before, label: h("a", { href }, name(row.tenant)), color: colorOf(row, series), totalHref: choice.of && href };
+    return { ...row, before, label: h("a", { href }, name(row.tenant)), color: colorOf(row, chart?.ofTenants ?? []), totalHref: choice.of && href };
   });
-  const total = grand?.total ?? null;
-  const caption = { ...choice, period: rows.length ? periodLabel(totals.buckets, choice.tz, totals.isCut) : "" };
+  const total = grandOf(totals, choice)?.total ?? null;
+  const caption = { ...choice, ...spanOf(buckets), prefix, exact, period: periodLabel(buckets, choice.tz, totals.isCut) };
   return {
-    title: isWhole ? "Ranked by tenant" : isRanked ? `Top ${rows.length} tenants` : "Tenants by name",
-    table: rankingTable("Tenant", lines, { isRanked: isRanked || isWhole, whole: total, caption }),
-    grouping: { by: choice.by.split(","), groups, hasAll, total, measure, caption, series: ofGroups },
-    content: hasChart ? contentOf(grand, series, measure) : null,
+    title: isWhole ? "Ranked by tenant" : isRanked ? `Top ${lines.length} tenants` : "Tenants by name",
+    ranking: { subjects: ["tenant"], lines, isRanked: isRanked || isWhole, whole: total, caption },
+    grouping: { by: choice.by.split(","), groups, hasAll, total, measure: measureOf(choice), caption, series: chart?.ofGroups ?? [] },
   };
 }

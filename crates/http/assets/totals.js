@@ -3,7 +3,8 @@
 // Invariant: the number of requests has a limit however many tenants there are, and only exact totals are compared.
 
 import { periodBefore } from "./change.js";
-import { csvField, filePart } from "./csv.js";
+import { csvField, filePart, marksOf } from "./csv.js";
+import { readIds } from "./cut-ids.js";
 import { Failure, read } from "./dom.js";
 import { unexpired, withSince } from "./horizon.js";
 import { withoutEstimates } from "./measures.js";
@@ -17,7 +18,7 @@ import { addsUp, amountsOf, groupsOf } from "./stacks.js";
 /** @typedef {import("./notices.js").Exactness & {tenants: Entry[], next_cursor?: string}} Page */
 /** @typedef {import("./stacks.js").Amounts & {tenant: string, before: string | null}} Row */
 /** @typedef {import("./notices.js").Exactness & import("./stacks.js").Grouped} Total */
-/** @typedef {Choice & {prefix: string, cursor: string, order: string, top: string}} Selection `order` is "name", or empty to rank. */
+/** @typedef {Choice & {prefix: string, cursor: string, order: string, top: string, bar: string}} Selection `order` is "name", or empty to rank. */
 /** @typedef {Awaited<ReturnType<typeof readSince>>} Totals */
 
 /** The tenants of a page, and of a request of a download: the most that the service gives, then ever fewer. */
@@ -43,7 +44,7 @@ export const ranks = ({ meter, order }) => Boolean(meter) && !order;
 /** @type {(selection: Selection) => URLSearchParams} Without the parameters that differ between the requests. */
 function baseQuery(selection) {
   const query = selection.meter ? withoutEstimates(queryOf(selection)) : queryOf(selection);
-  for (const name of ["meter", "by", "order", "top"]) query.delete(name);
+  for (const name of ["meter", "by", "order", "top", "bar"]) query.delete(name);
   return query;
 }
 
@@ -116,8 +117,9 @@ async function readGrand(selection, span, since, signal) {
 async function readSince(selection, since, signal) {
   const [query, isRanked] = [withSince(baseQuery(selection), since), ranks(selection)];
   const top = TOPS.find((length) => length >= Number(selection.top)) ?? PAGE_TENANTS;
-  /** @type {Page} One more tenant tells whether a ranking goes on. */
-  const page = await read(`${routeOf(selection.meter)}?${query}&${isRanked ? `top=${top + 1}` : `limit=${PAGE_TENANTS}`}`, signal);
+  /** @type {(asked: URLSearchParams) => Promise<Page>} One more tenant tells whether a ranking goes on. */
+  const ask = (asked) => read(`${routeOf(selection.meter)}?${asked}&${isRanked ? `top=${top + 1}` : `limit=${PAGE_TENANTS}`}`, signal);
+  const page = await (selection.meter ? ask(query) : readIds(ask, query, ({ tenants }) => tenants));
   const [listed, buckets] = [page.tenants.slice(0, top), page.tenants[0]?.buckets ?? []];
   const span = buckets.length ? spanOf(buckets) : null;
   const earlier = span && page.exact && !since ? periodBefore(span, selection) : null;
@@ -185,7 +187,7 @@ export function liveTotals(selection, span) {
     head: meter ? `tenant,meter,measure,from,to,value,exact${of && ",of"}` : "tenant,measure,from,to,count,exact",
     // An amount is a number even with its minus, so it gets no mark.
     row: (/** @type {Entry} */ { tenant, total, buckets: [{ from, to }] }) => `${csvField(tenant)},${labels},${from},${to},${total ?? ""},true${of && `,${csvField(of)}`}`,
-    name: `${filePart(meter || "usage")}-${span.from.slice(0, 10)}${isRunning ? "-so-far" : ""}.csv`,
+    name: `${filePart(meter || "usage")}-${span.from.slice(0, 10)}${marksOf(selection).suffix}${isRunning ? "-so-far" : ""}.csv`,
     command: "headcount usage --format csv",
     remark: isRunning ? "The period has not ended, so the totals are not final." : "",
   };

@@ -28,7 +28,7 @@ function offerNames(list, none, names, chosen) {
 const text = (properties) => h("input", { autocomplete: "off", spellcheck: "false", ...properties });
 
 /** @type {(field: HTMLElement, isShown: boolean) => void} */
-const reveal = (field, isShown) => void field.parentElement?.toggleAttribute("hidden", !isShown);
+const showField = (field, isShown) => void field.parentElement?.toggleAttribute("hidden", !isShown);
 
 /** @type {(list: HTMLSelectElement, step: string, chosen: string) => void} */
 function offerWindows(list, step, chosen) {
@@ -71,7 +71,7 @@ function commonFields(more) {
     const names = shown.of ? [...new Set([...dimensionsOf(shown.meter), shown.of])] : [];
     refill(of, names.map((value) => h("option", { value }, value)));
     of.value = shown.of;
-    reveal(of, Boolean(shown.of));
+    showField(of, Boolean(shown.of));
   };
   const get = (/** @type {string} */ meter) => {
     // An address may have instants, whose days these fields show. They stay until another day is chosen.
@@ -100,7 +100,8 @@ function formOf(fields, submit) {
   return h("form", { class: "fields", onsubmit },
     Object.entries(fields).map(([label, field], index) => {
       field.id = `usage-${index}`;
-      if (field instanceof HTMLSelectElement) field.addEventListener("change", submit);
+      // The browser refuses to submit a day that is half typed or does not exist. A range replaces the days.
+      if (field instanceof HTMLSelectElement) field.addEventListener("change", label === "Range" ? submit : () => field.form?.requestSubmit());
       return h("div", {}, h("label", { for: field.id }, label), field);
     }),
     h("datalist", { id: "zones" }, [...zones].map((value) => h("option", { value }))),
@@ -130,7 +131,7 @@ export function usageForm(apply) {
     common.offer(next);
     offerNames(meter, "None (ids)", meters.map((it) => it.meter), shown.meter);
     offerNames(by, "Nothing", dimensions(), shown.by);
-    reveal(meter, meter.length > 1);
+    showField(meter, meter.length > 1);
   };
   const set = (/** @type {Choice} */ choice) => {
     shown = choice;
@@ -139,8 +140,8 @@ export function usageForm(apply) {
     step.value = choice.step;
     offerWindows(rolling, choice.step, choice.window);
     rolling.disabled = !canRoll();
-    reveal(rolling, !choice.meter);
-    reveal(by, Boolean(choice.meter));
+    showField(rolling, !choice.meter);
+    showField(by, Boolean(choice.meter));
   };
   return { element, set, offer };
 }
@@ -154,12 +155,12 @@ export function allUsageForm(apply) {
   /** @type {string[]} */
   let meters = [];
   const submit = () => {
-    reveal(typed, meter.value === TYPED);
+    showField(typed, meter.value === TYPED);
     if (meter.value === TYPED && !typed.value) return typed.focus();
     const choice = common.get(meter.value === TYPED ? typed.value : meter.value);
     const hasDimension = choice.meter === shown.meter || common.dimensionsOf(choice.meter).includes(by.value);
     const grouped = hasDimension && addsUp(choice.measure) ? by.value : "";
-    apply({ ...choice, by: grouped, prefix: prefix.value, order: shown.order, top: "", cursor: "" });
+    apply({ ...choice, by: grouped, prefix: prefix.value, order: shown.order, top: "", cursor: "", bar: "" });
   };
   const fields = { ...common.days, "Time zone": common.zone, Meter: meter, "Its name": typed, Measure: common.measure, "Values of": common.of, "Group by": by, "Tenant prefix": prefix };
   const element = formOf(fields, submit);
@@ -178,9 +179,9 @@ export function allUsageForm(apply) {
   const set = (/** @type {import("./totals.js").Selection} */ selection) => {
     [shown, prefix.value, typed.value] = [selection, selection.prefix, ""];
     list(shown.meter);
-    reveal(by, addsUp(selection.measure) && !selection.order);
+    showField(by, addsUp(selection.measure) && !selection.order);
     if (document.activeElement === typed) meter.focus();
-    reveal(typed, false);
+    showField(typed, false);
     common.set(selection);
   };
   return { element, set, offer };

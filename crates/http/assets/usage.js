@@ -1,18 +1,24 @@
-// A tenant's usage by period. The address has the choice, and only the answer to the latest request is shown.
+// A tenant's usage by period.
+// Invariant: the figure, the ranking and the list have the narrowing of the address.
 
+import { addressed, pageOf } from "./address.js";
 import { bars, idCounts } from "./bars.js";
-import { allTime, busiestMeter } from "./busiest.js";
+import { busiestMeter } from "./busiest.js";
 import { csvField, filePart, saveCsv } from "./csv.js";
-import { Failure, count, h, mayPass, name, read, refill, refreshing, setText, trouble } from "./dom.js";
+import { readIds } from "./cut-ids.js";
+import { Failure, count, figure, h, mayPass, name, read, refill, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
-import { HORIZON_MOVED, expiredNotice, expiryRemark, unexpired, withSince } from "./horizon.js";
+import { expiredNotice, expiryRemark, unexpired } from "./horizon.js";
 import { pinMeasure } from "./measures.js";
+import { keptNarrowing, narrowedAddress, narrower, narrowingOf, pickedSpan } from "./narrowing.js";
 import { howToSend, warning } from "./notices.js";
-import { UNITS, addDays, addressOf, choiceOf, periodLabel, queryOf, spanOf, todayIn } from "./period.js";
+import { UNITS, addressOf, allTime, choiceOf, periodLabel, queryOf, spanOf, withinSpan } from "./period.js";
 import { groupRanking } from "./ranking.js";
+import { REFRESH_MS, markOld } from "./refresh.js";
 import { usageForm } from "./usage-form.js";
 
 /** @typedef {import("./bars.js").Bucket} Bucket */
+/** @typedef {import("./narrowing.js").Narrowing} Narrowing */
 /** @typedef {import("./period.js").Span} Span */
 /**
  * @typedef {{tenant: string, measure: string, tz: string, total: number, buckets: Bucket[], exact: boolean,
@@ -32,12 +38,10 @@ import { usageForm } from "./usage-form.js";
  * @property {string} tenant
  * @property {boolean} hasKey
  * @property {import("./period.js").Choice} choice
+ * @property {Narrowing} narrowing
  * @property {Map<string, Span | null>} months Those with events, by zone. Finding them scans everything, so it is done once.
  * @property {AbortSignal} signal
  */
-
-/** The pause between two reads, each of which may be a scan, in milliseconds. */
-const REFRESH_MS = 60_000;
 
 /** @param {Usage} usage */
 function saveIds({ tenant, measure, window, buckets, exact }) {
@@ -60,9 +64,6 @@ const notLoaded = (part) => () => {
   throw new Failure(null, `The ${part} could not be loaded`, "Reload the page.");
 };
 
-/** @type {(tenant: string) => string} */
-const pageOf = (tenant) => `#/tenants/${encodeURIComponent(tenant)}`;
-
 /** @type {<Answer>(reading: Pick<Reading, "tenant" | "signal">, route: string, query?: URLSearchParams) => Promise<Answer>} */
 const get = ({ tenant, signal }, route, query) => read(`${route}?tenant=${encodeURIComponent(tenant)}${query ? `&${query}` : ""}`, signal);
 
@@ -72,7 +73,7 @@ async function explain(reading, { tz, exact }) {
   const none = `No ${measure === "distinct" ? "events" : "new ids"} ${exact ? "" : "were found "}in this period.`;
   if (exact && !months.has(tz)) {
     /** @type {Promise<Usage>} */
-    const ever = get(reading, "tenant/usage", new URLSearchParams({ from: "1979-12-01", to: addDays(todayIn(tz), 3), step: "month", tz }));
+    const ever = get(reading, "tenant/usage", new URLSearchParams({ ...allTime(tz), step: "month" }));
     // Without an exact answer, the page does not claim that there are no events.
     const all = await ever.catch(() => null);
     reading.signal.throwIfAborted();
@@ -89,15 +90,19 @@ async function explain(reading, { tz, exact }) {
 
 /** @type {(reading: Reading, query: URLSearchParams) => Promise<Report>} */
 async function ofIds(reading, query) {
-  /** @type {Usage} */
-  const answer = await get(reading, "tenant/usage", query);
-  const { total, measure, buckets, exact, tz } = answer;
+  /** @type {(asked: URLSearchParams) => Promise<Usage>} */
+  const ask = (asked) => get(reading, "tenant/usage", asked);
+  const answer = await readIds(ask, query, (usage) => [usage]);
+  const { measure, buckets, tz } = answer;
+  const span = pickedSpan(buckets, reading.narrowing.bar);
+  const lead = span ? await ask(withinSpan(query, span)) : answer;
   return {
-    ...answer,
+    ...(answer.exact ? lead : answer),
+    buckets,
     headline: [
-      h("span", { class: "total" }, count(total)),
-      ` ${measure} ${total === 1 ? "id" : "ids"}${exact ? "" : " (not exact)"}`,
-      h("span", { class: "quiet" }, ` · ${periodLabel(buckets, tz)}`),
+      figure(count(lead.total)),
+      ` ${measure} ${lead.total === 1 ? "id" : "ids"}${lead.exact ? "" : " (not exact)"}`,
+      h("span", { class: "quiet" }, ` · ${periodLabel(lead.buckets, tz)}`),
     ],
     meaning: meaningOf(answer, query.get("step") ?? ""),
     // A window may have ids from before the range.
@@ -112,6 +117,8 @@ async function ofIds(reading, query) {
 async function ofCohorts(reading, query) {
   const { reportOf } = await import("./cohorts.js").catch(notLoaded("cohorts"));
   query.delete("measure");
+  // A cohort is a whole month or year, and the headline names the longer period.
+  query.delete("since");
   /** @type {import("./cohorts.js").Answer} */
   const answer = await get(reading, "tenant/cohorts", query);
   return { ...reportOf(answer, query.get("step") ?? ""), explain: () => explain(reading, answer) };
@@ -123,7 +130,7 @@ async function ofMeter(reading, query) {
   /** @type {import("./meter.js").Ask} */
   const ask = (asked) => get(reading, "tenant/meter", asked);
   const isFiltered = await needsFilter(query, () => get(reading, "tenant/meters"));
-  const report = await unexpired((since) => readMeter(ask, withSince(query, since), isFiltered));
+  const report = await unexpired((since) => readMeter(ask, query, { narrowing: reading.narrowing, isFiltered, since }));
   return { ...report, readings, explain: async () => [await whyEmpty(ask, reading.choice, pageOf(reading.tenant), reading.signal)] };
 }
 
@@ -153,9 +160,9 @@ function csvButtons(shown) {
 
 /**
  * The elements that show a report, or why there is none.
- * @param {Pick<import("./readings.js").Host, "narrowing" | "narrow">} address
+ * @param {(narrowing: Narrowing) => void} narrow
  */
-function results(address) {
+function results(narrow) {
   /** @type {ReturnType<NonNullable<Report["readings"]>> | undefined} */
   let list;
   const ranking = groupRanking("h3");
@@ -167,45 +174,52 @@ function results(address) {
   const [legend, empty, problem] = [h("div"), h("div", { role: "status" }), h("div", { role: "alert" })];
   const saving = csvButtons(() => shown);
   const [lead, head] = [h("div", { class: "lead", hidden: true }), h("div", { class: "row" }, meaning, saving.buttons)];
-  const result = h("div", { class: "box summary", hidden: true }, head, saving.status, empty, legend, chart.element);
-  /** @type {(report: Report, step: string) => Promise<void>} */
-  const show = async (report, step) => {
+  const picking = narrower(chart, [legend, ranking.element], narrow);
+  const result = h("div", { class: "box summary", hidden: true }, head, saving.status, empty, legend, chart.element, picking.element);
+  total.addEventListener("click", ({ target }) => target instanceof HTMLButtonElement && list?.focus());
+  // A key makes a click without a count, and then the focus stays in its row.
+  ranking.element.addEventListener("click", ({ target, detail }) =>
+    detail > 0 && target instanceof Element && target.closest("[aria-pressed=true]") && list?.focus());
+  /** @type {(report: Report, step: string, narrowing: Narrowing) => Promise<void>} */
+  const show = async (report, step, narrowing) => {
     shown = report;
+    for (const part of [lead, result]) markOld(part, false);
     result.hidden = false;
     saving.update();
     ranking.show(report.grouping);
     refill(problem, warning(report));
-    const hadFocus = total.contains(document.activeElement);
     // Plain items have no time, so an empty period of ids leaves the lead to the tenant's count.
     lead.hidden = report.isEmpty && !report.source;
     const place = lead.hidden ? head : lead;
     if (total.parentElement !== place) place.prepend(total);
     refill(total, report.headline);
-    if (hadFocus) total.querySelector("button")?.focus({ preventScroll: true });
-    setText(meaning, report.meaning);
+    const isNarrowed = narrowing.where.length > 0 || pickedSpan(report.buckets ?? [], narrowing.bar);
+    setText(meaning, `${report.meaning}${isNarrowed ? " The figure at the top has only your selection." : ""}`);
     // New numbers leave a heat map where its user has scrolled it.
     const { scrollLeft = 0, scrollTop = 0 } = legend.querySelector(".heat") ?? {};
-    const group = [...legend.querySelectorAll("button")].find((it) => it === document.activeElement)?.dataset.where;
     refill(legend, report.legend ?? null);
-    if (group) [...legend.querySelectorAll("button")].find((it) => it.dataset.where === group)?.focus({ preventScroll: true });
     legend.querySelector(".heat")?.scrollTo(scrollLeft, scrollTop);
     [meaning.hidden, chart.element.hidden] = [report.isEmpty, report.isEmpty || !report.content];
     if (report.buckets && report.content) chart.set(report.buckets, step, report.content);
-    if (!list && report.readings) below.append((list = report.readings({ ...address, chart, legend, total, ranking: ranking.element })).element);
+    picking.show(report.buckets ?? [], narrowing);
+    if (!list && report.readings) below.append((list = report.readings()).element);
     below.hidden = !report.source;
-    if (report.source) list?.show(report.source, report.isEmpty);
+    const listed = report.source && list?.show(report.source, report.isEmpty);
     refill(empty, report.isEmpty ? await report.explain() : null);
+    await listed;
+    markOld(below, false);
   };
   /** @type {(horizon: string, reading: Reading) => void} Keeps the lead, which would otherwise show 0 ids. */
   const showExpired = (horizon, { tenant, choice }) => {
     lead.hidden = false;
     lead.prepend(total);
-    refill(total, h("span", { class: "total" }, "Expired"), " readings of ", name(choice.meter));
+    refill(total, figure("Expired"), " readings of ", name(choice.meter));
     refill(problem, expiredNotice(horizon, choice.tz, (kept) => `${pageOf(tenant)}?${addressOf({ ...choice, ...kept })}`));
   };
   /** @type {(failure: Failure, reading: Reading) => void} */
   const fail = (failure, reading) => {
     if (!mayPass(failure)) shown = undefined;
+    for (const part of [lead, result, below]) markOld(part, Boolean(shown));
     result.hidden = !shown;
     lead.hidden ||= !shown;
     below.hidden = !shown?.source;
@@ -219,10 +233,12 @@ function results(address) {
   const expire = () => {
     shown = undefined;
     saving.update();
+    ranking.expire();
     empty.replaceChildren();
     list?.stop();
   };
-  return { lead, elements: [problem, result, below], show, fail, expire, close: () => [list?.stop(), saving.cancel(), chart.close()] };
+  const isFailed = () => result.hidden;
+  return { lead, problem, elements: [problem, result, below], show, fail, expire, isFailed, close: () => [list?.stop(), saving.cancel(), chart.close()] };
 }
 
 /**
@@ -251,64 +267,35 @@ async function findMeters(reading, address, form) {
 
 /**
  * @param {string} tenant
- * @param {URLSearchParams} address
+ * @param {URLSearchParams} first The address with which the page opens.
  * @param {{key: string | null}} session
  */
-export function usage(tenant, address, session) {
-  let running = new AbortController();
-  const view = results({
-    narrowing: () => ({ bar: address.get("bar") ?? "", where: address.getAll("where") }),
-    narrow: ({ bar, where }) => {
-      address = new URLSearchParams(addressOf(choiceOf(address)));
-      if (bar) address.set("bar", bar);
-      for (const it of where) address.append("where", it);
-      history.replaceState(null, "", `${pageOf(tenant)}?${address}`);
-    },
-  });
-  const [months, loading] = [new Map(), h("span", { class: "quiet", role: "status" })];
-  /** @type {(signal: AbortSignal) => Promise<number | null>} */
-  const load = async (signal) => {
+export function usage(tenant, first, session) {
+  const [place, months] = [addressed(first), new Map()];
+  const view = results((narrowing) => place.go(narrowedAddress(choiceOf(place.current()), narrowing)));
+  /** @type {import("./address.js").Page["load"]} */
+  const load = async (address, signal) => {
     await findMeters({ tenant, signal }, address, form);
-    const reading = { tenant, signal, months, hasKey: session.key != null, choice: choiceOf(address) };
+    const choice = choiceOf(address);
+    const { bar, where } = narrowingOf(address);
+    // Ids have no dimensions.
+    const reading = { tenant, signal, months, hasKey: session.key != null, choice, narrowing: { bar, where: choice.meter ? where : [] } };
     try {
-      const query = queryOf(reading.choice);
+      const query = queryOf(choice);
       const reportOf = query.has("meter") ? ofMeter : query.get("measure") === "cohorts" ? ofCohorts : ofIds;
-      await view.show(await reportOf(reading, query), query.get("step") ?? "");
+      await view.show(await reportOf(reading, query), query.get("step") ?? "", reading.narrowing);
       return REFRESH_MS;
     } catch (error) {
       if (signal.aborted) return null;
       if (!(error instanceof Failure)) throw error;
       view.fail(error, reading);
       return mayPass(error) ? REFRESH_MS : null;
-    } finally {
-      if (!signal.aborted) setText(loading, "");
     }
   };
-  const restart = () => {
-    running.abort();
-    const { signal } = (running = new AbortController());
-    addEventListener(HORIZON_MOVED, restart, { signal });
-    refreshing(() => load(signal), signal);
-  };
-  const begin = () => {
-    view.expire();
-    pinMeasure(address);
-    form.set(choiceOf(address));
-    setText(loading, "Loading…");
-    restart();
-  };
-  const form = usageForm((choice) => {
-    const next = addressOf(choice);
-    // Unlike a new hash, this keeps the page and the focus.
-    if (location.hash !== `${pageOf(tenant)}?${next}`) history.pushState(null, "", `${pageOf(tenant)}?${next}`);
-    address = new URLSearchParams(next);
-    begin();
-  });
-  begin();
-  const reload = () => {
-    months.clear();
-    if (!running.signal.aborted) restart();
-  };
-  const title = h("div", { class: "row" }, h("h2", {}, "Usage"), loading);
-  return { element: h("section", { class: "usage" }, title, form.element, view.elements), lead: view.lead, reload, close: () => [running.abort(), view.close()] };
+  // A failed page has no button that removes a filter, which may be the cause.
+  const form = usageForm((choice) =>
+    place.go(narrowedAddress(choice, view.isFailed() ? { bar: "", where: [] } : keptNarrowing(place.current(), choice))));
+  const element = h("section", { class: "usage" }, h("div", { class: "row" }, h("h2", {}, "Usage"), place.loading), form.element, view.elements);
+  place.open({ path: pageOf(tenant), element, problem: view.problem, load, prepare: (address) => [view.expire(), form.set(choiceOf(address))] });
+  return { element, lead: view.lead, reload: () => [months.clear(), place.reload()], close: () => [place.close(), view.close()] };
 }

@@ -19,12 +19,12 @@ use crate::json::to_json;
 use crate::request::grant::Grant;
 use crate::response::{Whole, whole};
 use crate::slow_spends::RecentSpends;
-use crate::usage_reads::UsageReads;
 use headcount_auth::ClusterSecret;
+use headcount_coordinator::plan::Planner;
 use headcount_coordinator::spend::{Lock, Spends};
 use headcount_coordinator::{CounterInfo, PartitionedCoordinator};
 use headcount_keys::Keys;
-use headcount_rpc::SpendForwarder;
+use headcount_rpc::{ErasureNotifier, SpendForwarder};
 
 /// Limits on requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +45,6 @@ pub struct App {
     pub(crate) keeps_reading_ids: bool,
     pub(crate) bodies: Bodies,
     pub(crate) parsers: Parsers,
-    pub(crate) usage_reads: UsageReads,
     /// Guards the endpoint with which operators accept losses, if there is one.
     pub(crate) loss: Option<Guard>,
     /// Answers requests for backups.
@@ -61,26 +60,21 @@ pub struct App {
     pub(crate) live: Live,
     pub(crate) flagged: Flagged,
     pub(crate) recent_spends: RecentSpends,
-    pub(crate) spends: Arc<Spends<KeyBackend>>,
+    pub(crate) spends: Arc<Spends>,
+    /// Guards the endpoint for forwarded spends; `None` on a single node.
+    pub(crate) forwarded_spends: Option<Guard>,
     /// `None` on a single node.
-    pub(crate) forwarding: Option<Forwarding>,
+    pub(crate) erasure_notices: Option<ErasureNotices>,
 }
 
-/// Reads and writes for a turn of spends, in the share of one API key.
-pub(crate) struct KeyBackend {
-    pub(crate) app: Arc<App>,
-    pub(crate) grant: Grant,
-}
-
-/// Sends spends to other coordinators, and guards the endpoint that receives theirs.
-pub(crate) struct Forwarding {
-    pub(crate) client: Arc<dyn SpendForwarder>,
+/// Tells other coordinators of erasures, and guards the endpoint that receives their notices.
+pub(crate) struct ErasureNotices {
+    pub(crate) client: Arc<dyn ErasureNotifier>,
     pub(crate) guard: Guard,
 }
 
 impl App {
     /// Creates the state of the handlers for a coordinator.
-    #[must_use]
     pub fn new(
         coordinator: impl Into<PartitionedCoordinator>,
         limits: HttpLimits,
@@ -88,14 +82,15 @@ impl App {
     ) -> Self {
         // Makes the metric appear with 0, so that its first increase is visible.
         Problem::count_bodies_in_flight(0);
+        let coordinator = coordinator.into();
         Self {
-            coordinator: coordinator.into(),
+            spends: Arc::new(Spends::new(coordinator.clone())),
+            coordinator,
             limits,
             dates_items: false,
             keeps_reading_ids: true,
             bodies: Bodies::new(limits.bodies),
             parsers: Parsers::default(),
-            usage_reads: UsageReads::default(),
             keys: Keys::default(),
             refusal: Box::new(|| None),
             caveat: None,
@@ -106,24 +101,36 @@ impl App {
             live: Live::default(),
             flagged: Flagged::new(),
             recent_spends: RecentSpends::new(),
-            spends: Arc::default(),
-            forwarding: None,
+            forwarded_spends: None,
+            erasure_notices: None,
         }
     }
 
     /// Decides spends only while holding `lock`, and otherwise forwards them with `client`. Every
     /// coordinator of a cluster needs this. Forwarded spends must be signed with `secret`.
-    #[must_use]
     pub fn with_spend_lock(
         self,
         lock: Arc<dyn Lock>,
         client: Arc<dyn SpendForwarder>,
         secret: Option<ClusterSecret>,
     ) -> Self {
+        Self {
+            spends: Arc::new(Spends::in_cluster(self.coordinator.clone(), lock, client)),
+            forwarded_spends: Some(Guard::new(secret)),
+            ..self
+        }
+    }
+
+    /// Acknowledges an erasure only after telling the other coordinators with `client`. Their
+    /// notices must be signed with `secret`.
+    pub fn with_erasure_notices(
+        self,
+        client: Arc<dyn ErasureNotifier>,
+        secret: Option<ClusterSecret>,
+    ) -> Self {
         let guard = Guard::new(secret);
         Self {
-            spends: Arc::new(Spends::in_cluster(self.coordinator.clone(), lock)),
-            forwarding: Some(Forwarding { client, guard }),
+            erasure_notices: Some(ErasureNotices { client, guard }),
             ..self
         }
     }
@@ -135,13 +142,11 @@ impl App {
     }
 
     /// Sets the note on a guarantee that the queue type does not provide; `/counters` reports it.
-    #[must_use]
     pub fn with_caveat(self, caveat: Option<&'static str>) -> Self {
         Self { caveat, ..self }
     }
 
     /// Sets the node's certificate; `/counters` reports its expiry.
-    #[must_use]
     pub fn with_certificate(self, certificate: Option<Certificate>) -> Self {
         Self {
             certificate,
@@ -150,7 +155,6 @@ impl App {
     }
 
     /// Sets the callback that returns the broker's current error, for `/readyz`.
-    #[must_use]
     pub fn with_refusal(
         self,
         refusal: impl Fn() -> Option<String> + Send + Sync + 'static,
@@ -162,7 +166,6 @@ impl App {
     }
 
     /// Sets whether `POST /items` turns items into events, timestamped with the current time.
-    #[must_use]
     pub fn with_dated_items(self, dates_items: bool) -> Self {
         Self {
             dates_items,
@@ -171,7 +174,6 @@ impl App {
     }
 
     /// Sets whether the ids of readings are kept as text, so that lists show them.
-    #[must_use]
     pub fn with_reading_ids(self, keeps_reading_ids: bool) -> Self {
         Self {
             keeps_reading_ids,
@@ -180,9 +182,13 @@ impl App {
     }
 
     /// Sets the API keys that requests need.
-    #[must_use]
     pub fn with_keys(self, keys: Keys) -> Self {
         Self { keys, ..self }
+    }
+
+    /// Plans reads in the share of the request's key.
+    pub(crate) fn planner<'a>(&'a self, grant: &'a Grant) -> Planner<'a> {
+        Planner::new(&self.coordinator, grant.key_name())
     }
 
     /// When the last complete backup began, as far as this node and its `counters` know.
@@ -219,7 +225,6 @@ impl App {
     }
 
     /// Adds the endpoint from which operators get backups.
-    #[must_use]
     pub fn with_backups(self, backups: Backups) -> Self {
         Self {
             backups: Some(Arc::new(backups)),
@@ -229,7 +234,6 @@ impl App {
 
     /// Adds the endpoint with which operators accept losses. Its requests must present `secret`;
     /// without a secret, all requests are allowed.
-    #[must_use]
     pub fn with_loss_acceptance(self, secret: Option<ClusterSecret>) -> Self {
         Self {
             loss: Some(Guard::new(secret)),

@@ -26,7 +26,8 @@ use crate::request::grant::Needed;
 use crate::route_table::RouteTable;
 use headcount_auth::ClusterSecret;
 use headcount_coordinator::PartitionedCoordinator;
-use headcount_model::{CounterName, Partition};
+use headcount_model::Partition;
+use headcount_replication::CounterName;
 use headcount_rpc::messages::{
     BACKUP_DONE_PATH, BACKUP_PATH, BACKUP_PLAN_PATH, BackupDone, BackupPlan, BackupRequest,
     PlannedStore, SecretFile,
@@ -126,7 +127,6 @@ pub struct Backups {
 
 impl Backups {
     /// Serves backups of this node's stores to operators who know `secret`.
-    #[must_use]
     pub fn of_stores(stores: impl Into<BackupStores>, secret: BackupSecret) -> Self {
         let (secret, write_secret) = match secret {
             BackupSecret::OfCluster(secret) => (secret, None),
@@ -140,7 +140,6 @@ impl Backups {
     }
 
     /// Refers operators, who know `secret`, to the counters.
-    #[must_use]
     pub fn of_cluster(
         coordinator: impl Into<PartitionedCoordinator>,
         secret: Option<ClusterSecret>,
@@ -159,7 +158,6 @@ impl Backups {
     }
 
     /// Sets where the time of the last complete backup is kept.
-    #[must_use]
     pub fn with_last(self, last: impl LastBackup + 'static) -> Self {
         Self {
             last: Some(Box::new(last)),
@@ -168,7 +166,6 @@ impl Backups {
     }
 
     /// Sets the callback that says whether the service has API keys, which backups record.
-    #[must_use]
     pub fn with_needs_keys(self, needs_keys: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         let needs_keys = Box::new(needs_keys);
         Self { needs_keys, ..self }
@@ -273,11 +270,7 @@ async fn back_up(
     };
     let request: BackupRequest = receive(&backups.bodies, &headers, body).await?;
     let source = requested_store(&stores.stores.read(), request.counter.as_ref())?;
-    let begun = caller.unless_gone(source.backup_or_obstacle(request.has));
-    let parts = begun.await?.map_err(|(refused, obstacle)| match obstacle {
-        Some(obstacle) => Problem::from(refused).with_code(Code::Backup(obstacle)),
-        None => refused.into(),
-    })?;
+    let parts = caller.unless_gone(source.backup(request.has)).await??;
     let parts = parts
         .map(|part| part.inspect_err(|error| tracing::warn!(%error, "sending a backup failed")));
     let headers = [(header::CONTENT_TYPE, "application/octet-stream")];
@@ -346,7 +339,9 @@ impl From<BackupRefused> for Problem {
         let detail = format!("No backup was made: {refused}.");
         match refused {
             BackupRefused::Busy => Self::overloaded(detail),
-            BackupRefused::NotComplete(_) => Self::not_ready(detail),
+            BackupRefused::NotComplete(obstacle, _) => {
+                Self::not_ready(detail).with_code(Code::Backup(obstacle))
+            }
             BackupRefused::Full(_) => Self::disk_full(detail),
             BackupRefused::Counter(error) => error.into(),
         }

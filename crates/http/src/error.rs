@@ -13,10 +13,12 @@ use utoipa::ToSchema;
 
 use crate::json::to_json;
 use headcount_calendar::UtcTime;
+use headcount_coordinator::plan::PlanError;
 use headcount_coordinator::{EraseError, ReadError, WriteError};
-use headcount_model::Horizon;
 use headcount_model::plural::counted;
+use headcount_model::{DISTINCT_PAIRS_MAX, Horizon, METER_CELLS_MAX, METER_GROUPS_MAX};
 use headcount_parse::{ItemError, ParseError};
+use headcount_rpc::SCAN_TIME_MAX;
 use headcount_telemetry as telemetry;
 
 /// The media type of problems.
@@ -348,7 +350,10 @@ impl From<ParseError> for Problem {
                      request.",
                 )
             },
-            ParseError::NoRoom => Self::bodies_in_flight(),
+            ParseError::NoRoom => Self::too_many_items(
+                "The invalid items have too many errors for one response. No items were accepted. \
+                 Send several requests, or omit partial=true to see the first errors.",
+            ),
             ParseError::TooMany(items_max) => Self::too_many_items(format!(
                 "A request may have at most {}. Send several requests.",
                 counted(items_max, "item")
@@ -411,6 +416,9 @@ impl From<EraseError> for Problem {
             EraseError::InCluster => Self::in_cluster(format!(
                 "Nothing was changed: {error}. Use another name for the tenant."
             )),
+            EraseError::Untold(_) => Self::outcome_unknown(format!(
+                "The tenant is erased, but {error}. Resend the request."
+            )),
             EraseError::Purge(why) => Self::purge_failed(format!(
                 "The tenant stays erased: {why}. Remove the cause, then resend the request."
             )),
@@ -424,6 +432,7 @@ impl From<ReadError> for Problem {
         match error {
             ReadError::NoCounter | ReadError::NotCovered => Self::no_counter(detail),
             ReadError::Expired(horizon) => Self::expired(horizon),
+            ReadError::Abandoned => Self::client_gone(),
             ReadError::NoMajority => Self::no_majority(detail),
             ReadError::OlderCounter => Self::older_counter(format!(
                 "The read failed: {error}. Upgrade the counters; GET /counters lists them."
@@ -433,6 +442,36 @@ impl From<ReadError> for Problem {
             }
             ReadError::TooManyStrong | ReadError::TooManyWaiting => Self::overloaded(format!(
                 "The read was rejected: {error}. Retry it, or use a weaker consistency."
+            )),
+        }
+    }
+}
+
+impl From<PlanError> for Problem {
+    fn from(error: PlanError) -> Self {
+        match error {
+            PlanError::Read(error) => error.into(),
+            PlanError::TooManyValues { tenant, next } => {
+                let skip = next.map_or_else(String::new, |end| {
+                    let at = end.cursor();
+                    format!(" To skip this tenant in a paged read, pass cursor={at}")
+                });
+                Self::invalid_parameter(format!(
+                    "measure=distinct counts at most {DISTINCT_PAIRS_MAX} pairs of value and \
+                     bucket, and the tenant {:?} has more. Use a longer step, a shorter period, or \
+                     where.{skip}",
+                    tenant.as_str(),
+                ))
+            }
+            PlanError::TooManyGroups(groups_max) => Self::invalid_parameter(format!(
+                "A total has at most {METER_GROUPS_MAX} groups and {METER_CELLS_MAX} buckets of \
+                 groups before top applies, and this total has more than {groups_max} groups. Use \
+                 fewer dimensions in by, a longer step, where or prefix."
+            )),
+            PlanError::TimedOut => Self::scan_too_large(format!(
+                "The ranking or total took more than {} s. Use a shorter period, a longer step or \
+                 a narrower selection, or read the meter in pages.",
+                SCAN_TIME_MAX.as_secs()
             )),
         }
     }

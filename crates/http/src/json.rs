@@ -2,33 +2,12 @@
 //!
 //! Invariant: here a Tokio worker serializes at most [`SHORT_JSON_BYTES_MAX`] of a response.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
 use serde::Serialize;
 
-use headcount_model::{MeterPage, TenantCells};
 use headcount_runtime::workers::{SHORT_JSON_BYTES_MAX, off_workers_if};
-
-/// Building and writing this many rows or buckets takes a worker about 0.1 ms.
-pub(crate) const SHORT_ROWS_MAX: usize = 256;
-
-/// The buckets of a tenant and of its groups, and its distinct values.
-pub(crate) fn rows_of_tenant(cells: &TenantCells) -> usize {
-    cells.buckets.len() * (1 + cells.groups.len()) + cells.values.members().len()
-}
-
-/// Whether a page is too large to be processed on a worker.
-pub(crate) fn is_long(page: &MeterPage) -> bool {
-    page.tenants.values().map(rows_of_tenant).sum::<usize>() > SHORT_ROWS_MAX
-}
-
-/// Whether there are too many names of meters and dimensions to process or free them on a worker.
-pub(crate) fn has_many_names(names: &BTreeMap<String, BTreeSet<String>>) -> bool {
-    names.len() > SHORT_ROWS_MAX
-        || names.values().map(BTreeSet::len).sum::<usize>() > SHORT_ROWS_MAX
-}
 
 /// Serializes a response. Serialization of the API's types never fails, so the empty fallback is
 /// never sent.
@@ -50,10 +29,36 @@ pub(crate) fn to_json(value: &impl Serialize) -> Bytes {
 
 /// Serializes a value of unknown size. A large value is begun again off the workers.
 pub(crate) fn to_long_json(value: &impl Serialize) -> Vec<u8> {
+    to_short_json(value)
+        .unwrap_or_else(|| off_workers_if(true, || serde_json::to_vec(value).unwrap_or_default()))
+}
+
+/// Serializes a value, unless it takes more than [`SHORT_JSON_BYTES_MAX`].
+pub(crate) fn to_short_json(value: &impl Serialize) -> Option<Vec<u8>> {
     let mut short = ShortJson(Vec::with_capacity(512));
-    match serde_json::to_writer(&mut short, value) {
-        Ok(()) => short.0,
-        Err(_) => off_workers_if(true, || serde_json::to_vec(value).unwrap_or_default()),
+    serde_json::to_writer(&mut short, value).ok()?;
+    Some(short.0)
+}
+
+/// The length of a value's JSON, including its escapes. Allocates nothing, and returns `None` as
+/// soon as the length exceeds `bytes_max`.
+pub(crate) fn json_bytes(value: &impl Serialize, bytes_max: usize) -> Option<usize> {
+    let mut left = BytesLeft(bytes_max);
+    serde_json::to_writer(&mut left, value).ok()?;
+    Some(bytes_max - left.0)
+}
+
+/// A writer that only counts bytes down, and fails below zero.
+struct BytesLeft(usize);
+
+impl io::Write for BytesLeft {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 = (self.0.checked_sub(bytes.len())).ok_or(io::ErrorKind::FileTooLarge)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

@@ -12,7 +12,7 @@
 //! | `request` | headers, parameters, origins and API keys |
 //! | `connection` | a client's connection: TLS, audit, authentication of nodes |
 //! | `route_table` | the declaration of routes, each with its access rule |
-//! | `backup`, `history`, `usage_reads`, `app` | the state that handlers share |
+//! | `backup`, `history`, `app` | the state that handlers share |
 //! | `api`, `dashboard` | the handlers of a coordinator |
 //! | `routing` | the fast path, the router and their middleware |
 //! | `internal` | the API of a counter |
@@ -46,7 +46,6 @@ mod route_table;
 mod routing;
 mod server;
 mod slow_spends;
-mod usage_reads;
 
 pub use app::{App, HttpLimits};
 pub use backup::{BackupSecret, BackupStore, BackupStores, Backups, LastBackup, WriteSecret};

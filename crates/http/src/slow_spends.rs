@@ -10,10 +10,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::app::App;
 use crate::backlog;
 use headcount_coordinator::CounterInfo;
-use headcount_coordinator::spend::Holder;
+use headcount_coordinator::spend::{Backend, Holder, Spends};
 
 /// A spend that takes longer is slow. The clients give up after 5 s.
 const SLOW: Duration = Duration::from_secs(1);
@@ -246,9 +245,13 @@ pub(crate) struct SpendReport {
 
 impl SpendReport {
     /// Notes the holder and the backlog of `counters`, and then judges the last minute.
-    pub(crate) fn observe(app: &App, counters: &[CounterInfo]) -> Self {
-        let (holder, outage) = (app.spends.holder(), app.spends.outage());
-        let (recent, backlog) = (&app.recent_spends, backlog::delaying_spends(counters));
+    pub(crate) fn observe(
+        spends: &Spends<impl Backend>,
+        recent: &RecentSpends,
+        counters: &[CounterInfo],
+    ) -> Self {
+        let (holder, outage) = (spends.holder(), spends.outage());
+        let backlog = backlog::delaying_spends(counters);
         recent.note_holder(holder.clone());
         let (mut window, now_s) = (recent.window.lock(), recent.now_s());
         if let Some(backlog) = backlog {

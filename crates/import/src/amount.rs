@@ -1,9 +1,13 @@
 //! Amounts as exports write them: `1,137`, `1.137,50`, `$5.00` and `(5.00)`.
 //!
-//! Invariant: without `--decimal` only plain numbers are accepted; with it, only numbers whose
-//! separators are correctly placed. A currency is the only unit that is stripped.
+//! Invariant: only numbers whose separators are correctly placed are accepted. A currency is the
+//! only unit that is stripped.
+
+use std::borrow::Cow;
 
 use headcount_model::{Decimal, DecimalError};
+
+use crate::narrow::narrow;
 
 /// Digit group separators other than point and comma.
 const SEPARATORS: [char; 6] = [' ', '\u{a0}', '\u{2009}', '\u{202f}', '\'', '’'];
@@ -17,9 +21,9 @@ const NO_NUMBER: &str =
     "is no number; correct it, or leave such values out with --null COLUMN=TEXT";
 const DURATION: &str = "is a duration, whose unit is not guessed; export it as a number, such as \
     of seconds";
-const NEEDS_FLAG: &str = "is no plain number, and is not guessed; name the character before the \
-    decimals with --decimal . or --decimal ,";
-const MISFIT: &str = "does not fit --decimal; check the flag, or correct the value";
+pub(crate) const MISFIT: &str = "does not fit --decimal; check the flag, or correct the value";
+/// The remedy for several currencies in one meter.
+pub const ONE_CURRENCY: &str = "load each currency by itself, into a meter of its own";
 pub(crate) const TOO_LARGE: &str = "must be above -10^20 and below 10^20; use a larger unit";
 
 /// Parses a value that the file format stores with a numeric type.
@@ -31,23 +35,37 @@ pub(crate) fn stored(text: &str) -> Result<Decimal, &'static str> {
 }
 
 /// Parses trimmed text with `point` as decimal separator. Also returns its currency, or `""`.
-pub(crate) fn written(text: &str, point: Option<char>) -> Result<(Decimal, &str), &'static str> {
-    let is_plain = |byte: u8| byte.is_ascii_digit() || b"+-.eE".contains(&byte);
-    let is_plain = text.bytes().all(is_plain) && !text.ends_with('-');
-    let read = point.or(is_plain.then_some('.'));
-    let read = read.and_then(|point| as_json(text, point));
-    match (read, point) {
-        (Some((json, currency)), _) => Ok((stored(&json)?, currency)),
-        _ if is_duration(text) => Err(DURATION),
-        _ if ['.', ',']
-            .iter()
-            .all(|point| as_json(text, *point).is_none()) =>
-        {
-            Err(NO_NUMBER)
-        }
-        (None, None) => Err(NEEDS_FLAG),
-        (None, Some(_)) => Err(MISFIT),
+pub(crate) fn written(text: &str, point: char) -> Result<(Decimal, &'static str), &'static str> {
+    // Most amounts are JSON numbers already.
+    if point == '.'
+        && let Ok(amount) = Decimal::value(text)
+    {
+        return Ok((amount, ""));
     }
+    let other = if point == '.' { ',' } else { '.' };
+    match as_json(text, point) {
+        Some((json, currency)) => Ok((stored(&json)?, currency)),
+        None if is_duration(text) => Err(DURATION),
+        None if as_json(text, other).is_some() => Err(MISFIT),
+        None => Err(NO_NUMBER),
+    }
+}
+
+/// Whether `text` is a number as programs write it.
+pub(crate) fn is_plain(text: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_digit() || b"+-.eE".contains(&byte);
+    text.bytes().all(is_plain) && !text.ends_with('-')
+}
+
+/// Whether `text` is like `1.23457E+15`: spreadsheets show six digits of a number with twelve or
+/// more, and save what they show.
+pub(crate) fn is_rounded(text: &str) -> bool {
+    let Some((mantissa, power)) = text.contains('E').then(|| text.split_once("E+")).flatten()
+    else {
+        return false;
+    };
+    let digits = mantissa.bytes().filter(u8::is_ascii_digit).count();
+    digits <= 6 && power.parse().is_ok_and(|power: u32| power >= 11)
 }
 
 /// Whether `text` looks like `1-00:00:24`, `2 days, 0:12`, `PT5M` or `1h 30m`.
@@ -64,14 +82,22 @@ fn is_duration(text: &str) -> bool {
     has_digit && (is_iso || has_form && words.all(|word| UNITS.split(' ').any(|unit| unit == word)))
 }
 
-/// Whether a plain number such as `1.137` would have a different value with `--decimal ,`.
-pub(crate) fn is_ambiguous(text: &str) -> bool {
-    as_json(text, ',').is_some()
-}
-
 /// The number as JSON writes it, and its currency.
-fn as_json(text: &str, point: char) -> Option<(String, &str)> {
-    let (is_negative, number, currency) = undressed(text)?;
+fn as_json(text: &str, point: char) -> Option<(String, &'static str)> {
+    let text = if text.is_ascii() {
+        Cow::from(text)
+    } else {
+        text.chars().map(narrow).collect()
+    };
+    // A CSV export guards a sign, so that spreadsheets do not compute the cell.
+    let unguarded = text
+        .strip_prefix('\'')
+        .filter(|rest| rest.starts_with(['-', '+']));
+    let (is_negative, number, currency) = undressed(unguarded.unwrap_or(&text))?;
+    // Accounting formats write zero as `$ -`.
+    if is_negative && number.is_empty() && !currency.is_empty() {
+        return Some(("0".to_owned(), currency));
+    }
     let (number, exponent) = number.split_at(number.find(['e', 'E']).unwrap_or(number.len()));
     let (whole, fraction) = number.split_once(point).unwrap_or((number, ""));
     let power = exponent.get(1..).unwrap_or("0");
@@ -112,7 +138,7 @@ fn is_whole(text: &str, point: char) -> bool {
 }
 
 /// Strips at most one sign and one currency, in any order: `-$5`, `$ (5)`, `5- EUR`.
-fn undressed(mut text: &str) -> Option<(bool, &str, &str)> {
+fn undressed(mut text: &str) -> Option<(bool, &str, &'static str)> {
     let (mut sign, mut currency) = (None, None);
     loop {
         let is_bare = |edge: Option<char>| edge.is_some_and(|edge| edge.is_ascii_digit());
@@ -130,7 +156,17 @@ fn undressed(mut text: &str) -> Option<(bool, &str, &str)> {
         };
         text = rest.trim();
     }
-    Some((sign == Some(true), text, currency.unwrap_or_default()))
+    Some((sign == Some(true), text, currency.map_or("", usual_name)))
+}
+
+/// One name for a currency that a column may spell in several ways.
+fn usual_name(currency: &str) -> &str {
+    match currency {
+        "USD" | "US$" => "$",
+        "EUR" => "€",
+        "GBP" => "£",
+        other => other,
+    }
 }
 
 /// In `12,-` and `12.–` the dash means zero cents, not a minus sign.
@@ -151,11 +187,11 @@ pub(crate) fn currency_of_format(code: &str) -> &str {
     let symbols = SYMBOLS.split_inclusive(|_| true);
     let mut known = CURRENCIES.rsplit(' ').chain(symbols);
     (named.or_else(|| known.find(|currency| plain.contains(currency) || rest.contains(currency))))
-        .unwrap_or_default()
+        .map_or("", usual_name)
 }
 
 fn without_sign(text: &str) -> Option<(bool, &str)> {
-    const MINUS: [char; 2] = ['-', '\u{2212}'];
+    const MINUS: [char; 3] = ['-', '\u{2013}', '\u{2212}'];
     let inner = text
         .strip_prefix('(')
         .and_then(|rest| rest.strip_suffix(')'));
@@ -166,11 +202,35 @@ fn without_sign(text: &str) -> Option<(bool, &str)> {
     negative.or(text.strip_prefix('+').map(|rest| (false, rest)))
 }
 
-fn without_currency(text: &str) -> Option<(&str, &str)> {
+fn without_currency(text: &str) -> Option<(&'static str, &str)> {
     let symbols = SYMBOLS.split_inclusive(|_| true);
     // Search in reverse, so that `kr.` is tried before `kr`.
     CURRENCIES.rsplit(' ').chain(symbols).find_map(|name| {
         let rest = text.strip_prefix(name).or(text.strip_suffix(name))?;
         Some((name, rest))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_json_number_has_the_same_value_when_it_is_rewritten() {
+        for sign in ["", "-"] {
+            for digits in [
+                "0",
+                "10",
+                "1.250",
+                "0.0000000000025",
+                "99999999999999999999",
+            ] {
+                for power in ["", "e0", "E+2", "e-13"] {
+                    let text = format!("{sign}{digits}{power}");
+                    let (json, currency) = as_json(&text, '.').expect("a number");
+                    assert_eq!((stored(&json), currency), (stored(&text), ""), "{text}");
+                }
+            }
+        }
+    }
 }

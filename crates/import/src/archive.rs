@@ -56,6 +56,16 @@ impl<'f> Archive<'f> {
         })
     }
 
+    /// Where the packed bytes begin of each member whose name ends with `end`, in lower case.
+    #[cfg(feature = "xlsx")]
+    pub(crate) fn starts_of(&mut self, end: &str) -> Vec<u64> {
+        let names = self.0.file_names_raw().enumerate();
+        let named = names.filter(|(_, name)| name.to_ascii_lowercase().ends_with(end.as_bytes()));
+        let indexes = Vec::from_iter(named.map(|(index, _)| index));
+        let start = |index| self.0.by_index_raw(index).ok()?.data_start();
+        indexes.into_iter().filter_map(start).collect()
+    }
+
     /// The files sorted by name, except hidden files.
     pub(crate) fn members(&mut self) -> Result<Vec<Member>, ReadError> {
         if self.0.has_overlapping_entries().map_err(unreadable)? {

@@ -11,7 +11,7 @@ use serde::Serialize;
 use thiserror::Error;
 
 use crate::quote::{listed, shown};
-use crate::{ROW_BYTES_MAX, ReadingOptions, Shown, Survey, TimeFault, Warning};
+use crate::{ROW_BYTES_MAX, ReadingOptions, Shown, Suspect, TimeFault, Warning};
 
 /// One output of the reader. Lines count from 1; in Parquet and xlsx they are rows.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub enum Event<'a> {
         /// The reading.
         reading: Reading<'a>,
     },
-    /// A row without a value, which [`crate::Options::nulls`] leaves out.
+    /// A row that is left out: by [`crate::Options::nulls`], or as the last row of totals.
     Null,
     /// An amount of the row that the next `Null` reports, if that row lacks its id or tenant.
     LeftOut {
@@ -59,6 +59,31 @@ pub enum Event<'a> {
         element: Option<u64>,
         /// What is wrong.
         problem: &'a Problem,
+    },
+    /// A column's cells have settled its spelling.
+    Decided {
+        /// The line of the deciding cell.
+        line: u64,
+        /// That cell, quoted.
+        example: &'a str,
+        /// The flag that says the same.
+        flag: &'a str,
+    },
+    /// The currency of a file's amounts in a meter. The other files of a load must agree.
+    Currency {
+        /// The line of the first amount with a currency.
+        line: u64,
+        /// The meter.
+        meter: &'a str,
+        /// Its symbol or code.
+        currency: &'static str,
+    },
+    /// A pipe's rows wait from here on, until a column's spelling is settled.
+    Waiting {
+        /// The line of the doubtful cell.
+        line: u64,
+        /// The cell, and the flags that would settle it.
+        doubt: &'a str,
     },
     /// A sign that the file may be misread. Each kind is reported once per file.
     Warning {
@@ -86,6 +111,8 @@ pub enum Event<'a> {
         lines: u64,
         /// Rows from which spaces around a field were removed.
         trimmed: u64,
+        /// Rows that still waited for a spelling, and so have become no event.
+        waiting: u64,
     },
 }
 
@@ -177,7 +204,7 @@ impl fmt::Display for Detected {
 /// Why a row is invalid. Unless noted, a leading `&str` names the field: `id`, `tenant` or `time`.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Problem {
-    /// The row exceeds [`ROW_BYTES_MAX`].
+    /// The row exceeds `ROW_BYTES_MAX`.
     #[error("longer than {ROW_BYTES_MAX} bytes")]
     TooLong,
     /// A JSON value exceeds the same limit.
@@ -232,11 +259,22 @@ pub enum Problem {
     /// A `value` or a `dimension`, its text and column, and why it can't be used.
     #[error("{0} {1} {2}")]
     Cell(&'static str, String, &'static str),
+    /// The value stands for others, or has been changed by an export.
+    #[error("{} {}", .0, .2.message(.1))]
+    Suspect(&'static str, String, Suspect),
+    /// A cell of a pipe is spelt unlike the rows before it, as the text says.
+    #[error("{0}")]
+    Contradiction(String),
+    /// The row has totals, and is not the last: its quoted label or amount.
+    #[error(
+        "{0} marks a row of subtotals, whose amounts would count twice; remove such rows. An \
+         ordinary row needs a time, and --literal with its label if it has one"
+    )]
+    Subtotals(String),
 }
 
 impl Problem {
     /// The message without what varies from row to row. The number of kinds is bounded.
-    #[must_use]
     pub fn kind(&self) -> String {
         match self {
             Self::Width(..) => "wrong number of fields".to_owned(),
@@ -246,6 +284,9 @@ impl Problem {
             Self::Name(what, error, _) => format!("{what} {error}"),
             Self::Time(_, fault) => format!("time {}", fault.kind()),
             Self::Cell(what, _, why) => format!("a {what} {why}"),
+            Self::Suspect(what, _, suspect) => format!("{what} {}", suspect.text()),
+            Self::Contradiction(_) => "spelt unlike the rows before it".to_owned(),
+            Self::Subtotals(_) => "a row of subtotals".to_owned(),
             other => other.to_string(),
         }
     }
@@ -266,10 +307,6 @@ pub enum ReadError {
     /// The file can't be used from this line on.
     #[error("line {0}: {1}")]
     Line(u64, String),
-    /// `--time-format` is missing or wrong. The survey suggests formats, and can be extended with
-    /// more files.
-    #[error("{0}")]
-    NeedsFormat(Box<Survey>),
 }
 
 impl From<io::Error> for ReadError {

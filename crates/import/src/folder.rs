@@ -45,7 +45,7 @@ pub fn parts(folder: &str) -> Result<Vec<Part>, ReadError> {
             Ok(entry) => entry,
             // A broken link yields an error before the filter sees its name.
             Err(error) if error.depth() > 0 && error.path().is_some_and(is_skipped) => continue,
-            Err(error) => return Err(refused(&error)),
+            Err(error) => return Err(refused(&with_cause(&error))),
         };
         if !entry.file_type().is_file() {
             let path = entry.path().display();
@@ -81,6 +81,14 @@ fn log_above(folder: &str) -> Option<&'static str> {
     let folder = Path::new(folder).canonicalize().ok()?;
     let mut partitions = folder.ancestors().take_while(is_partition);
     partitions.find_map(|partition| log_in(partition.parent()?))
+}
+
+/// The error's own text omits the system's reason.
+fn with_cause(error: &walkdir::Error) -> String {
+    match (error.path(), error.io_error()) {
+        (Some(path), Some(cause)) => format!("{}: {cause}", path.display()),
+        _ => error.to_string(),
+    }
 }
 
 fn refused(why: &dyn std::fmt::Display) -> ReadError {

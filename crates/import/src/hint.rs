@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::fmt::Write;
 use std::path::Path;
 
-use headcount_model::shell_word;
+use headcount_model::{shell_flag, shell_word};
 
 use crate::columns::{ColumnMap, is_among};
 use crate::names::{Found, find, is_named, parts};
@@ -97,7 +97,9 @@ pub(crate) fn missing_inside(
     let is_number = |text: &str| text.parse::<u128>().is_ok();
     let is_value = |name: &String| name.contains(|c: char| c.is_ascii_digit() || c == '@');
     let is_table = !matches!(rows.detected.format, "json" | "ndjson" | "parquet");
-    if names.iter().any(|name| name.contains(['\u{fffd}', '\0'])) {
+    if names.iter().any(|name| name.contains('\0')) {
+        text += "If that is garbled, name the encoding, such as --encoding utf-16le. ";
+    } else if names.iter().any(|name| name.contains('\u{fffd}')) {
         text += "If that is garbled, name the encoding, such as --encoding windows-1252. ";
     } else if let (Some(_), [_]) = (rows.detected.delimiter, names) {
         text += "If these are several, set --delimiter; if it is a value, --no-header. ";
@@ -227,8 +229,7 @@ fn command(file: &str, columns: &[(&str, String)], rows: &Rows<'_>) -> String {
     let options = rows.options;
     let mut text = format!("headcount load {}", files(file, &rows.path.arguments));
     let mut add = |flag: &str, value: &str| {
-        let joint = if value.starts_with('-') { '=' } else { ' ' };
-        let _ = write!(text, " {flag}{joint}{}", quoted(value));
+        let _ = write!(text, " {}", shell_flag(flag, value));
     };
     columns.iter().for_each(|(flag, value)| add(flag, value));
     let delimiter = options.delimiter.map(|byte| match byte {
@@ -256,6 +257,10 @@ fn command(file: &str, columns: &[(&str, String)], rows: &Rows<'_>) -> String {
             time.and_then(|time| time.zone.as_ref()?.iana_name()),
         ),
         (
+            "--time-suffix",
+            time.and_then(|time| Some(time.suffix?.name())),
+        ),
+        (
             "--time-format",
             time.and_then(|time| Some(time.format.as_ref()?.as_str())),
         ),
@@ -264,6 +269,7 @@ fn command(file: &str, columns: &[(&str, String)], rows: &Rows<'_>) -> String {
         value.into_iter().for_each(|value| add(flag, value));
     }
     options.nulls.iter().for_each(|null| add("--null", null));
+    (options.literals.iter()).for_each(|text| add("--literal", text));
     if options.has_id_from_row() {
         text += " --id-from-row";
     }
@@ -277,17 +283,15 @@ fn files(file: &str, arguments: &[String]) -> String {
         return "FILES".to_owned();
     }
     let is_other = |other: &&String| !Path::new(other).starts_with(file);
-    let others = arguments.iter().filter(is_other).map(|other| quoted(other));
+    let others = arguments
+        .iter()
+        .filter(is_other)
+        .map(|other| shell_word(other));
     if arguments.len() < 2 {
-        quoted(file)
+        shell_word(file)
     } else if arguments.iter().any(|argument| argument == file) {
-        Vec::from_iter(arguments.iter().map(|argument| quoted(argument))).join(" ")
+        Vec::from_iter(arguments.iter().map(|argument| shell_word(argument))).join(" ")
     } else {
-        Vec::from_iter([quoted(file)].into_iter().chain(others)).join(" ")
+        Vec::from_iter([shell_word(file)].into_iter().chain(others)).join(" ")
     }
-}
-
-/// Quotes `text` as one shell word, and replaces control characters.
-fn quoted(text: &str) -> String {
-    shell_word(text).replace(char::is_control, "?")
 }

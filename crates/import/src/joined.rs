@@ -5,11 +5,13 @@
 
 use std::borrow::Borrow;
 
-use crate::ReadError;
 use crate::columns::{CellSource, ColumnMap};
+use crate::options::Role;
 use crate::rows::Rows;
+use crate::suspect::Suspect;
 use crate::time;
 use crate::value::{Value, stored_text};
+use crate::{Problem, ReadError};
 
 impl Rows<'_> {
     /// Processes a table row. `cell` returns the value for an index of [`ColumnMap::cells`].
@@ -53,6 +55,15 @@ impl Rows<'_> {
         }
         let null = parts.iter().position(|part| self.is_null(index, part));
         if let Some(at) = null.or_else(|| parts.iter().position(|part| part.filled().is_none())) {
+            return Ok(parts.swap_remove(at));
+        }
+        // A part such as `NULL` may mean that the row has no discount, and the others still tell.
+        let is_lost = |part: &Value<'_>| {
+            let text = part.filled().and_then(|bytes| str::from_utf8(bytes).ok());
+            let refused = text.and_then(|text| self.refuse_suspect(Role::Id, text).err());
+            matches!(refused, Some(Problem::Suspect(.., kind)) if kind != Suspect::Null)
+        };
+        if let Some(at) = parts.iter().position(is_lost) {
             return Ok(parts.swap_remove(at));
         }
         let texts = parts.iter().filter_map(Value::filled);

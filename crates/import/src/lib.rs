@@ -1,12 +1,13 @@
 //! Reads items from files as people export them. Bytes flow one way: folder or archive,
-//! decompression, decoding, the format's reader, then the checks of `rows`.
+//! decompression, decoding, the format's reader, the `survey` of spellings, then the checks of
+//! `rows`.
 //!
-//! Invariant: every row becomes exactly one [`Event`] (an item or a reading, a null or a problem),
-//! in order. Input that ends with an error never yields its unfinished last row. The memory for
-//! text does not grow with the file.
+//! Invariant: every row becomes exactly one [`Event`] (an item or a reading, a null or a problem).
+//! Valid rows come in order. Input that ends with an error never yields its unfinished last row.
+//! The memory for text does not grow with the file.
 //!
-//! The layers, from the bottom: values, options and errors (`value`, `options`, `event`); `rows`;
-//! `columns`; `hint`; the formats (`table`, `json`, `binary`); `reader`.
+//! The layers, from the bottom: values, options and errors (`value`, `options`, `event`);
+//! `survey`; `rows`; `columns`; `hint`; the formats (`table`, `json`, `binary`); `reader`.
 //!
 //! The *wanted* columns are the columns that the options select: id, tenant, time and so on. A
 //! *reading* is an item with a time, amounts, dimensions and a revision.
@@ -16,6 +17,7 @@ mod archive;
 mod binary;
 mod buffer;
 mod columns;
+mod companion;
 mod decode;
 mod decompress;
 mod event;
@@ -24,6 +26,7 @@ mod hint;
 mod joined;
 mod json;
 mod names;
+mod narrow;
 mod options;
 mod path_columns;
 mod quote;
@@ -31,9 +34,12 @@ mod reader;
 mod row_id;
 mod rows;
 mod seekable;
+mod seen_rows;
 mod shown;
+mod sort;
 mod source;
 mod survey;
+mod suspect;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -45,20 +51,22 @@ mod warning;
 use std::fs::File;
 use std::io::Read;
 
+pub use amount::ONE_CURRENCY;
 pub use event::{Detected, Event, Problem, ReadError, Reading};
 pub use folder::{Part, parts};
 pub use options::{
     Encoding, Format, NamedColumn, Options, Quotes, ReadingOptions, parse_delimiter, parse_encoding,
 };
-pub use reader::{read, read_part, read_part_among, survey};
-pub use row_id::{NUMBERED_ROWS_MAX, RowIds};
+pub use reader::read;
+pub use row_id::{RowId, RowIds};
 pub use shown::{Shown, ShownTime};
-pub use survey::Survey;
-pub use time::{TimeFault, TimeFormat, TimeOptions};
+pub use sort::{Sorter, sorter};
+pub use suspect::Suspect;
+pub use time::{TimeFault, TimeFormat, TimeOptions, TimeSuffix};
 pub use warning::Warning;
 
 /// Maximum size of a row in bytes, far more than an item needs.
-pub const ROW_BYTES_MAX: usize = 1024 * 1024;
+const ROW_BYTES_MAX: usize = 1024 * 1024;
 
 /// What to read.
 pub struct Input<'a> {

@@ -3,6 +3,7 @@
 //! Invariant: what is not set is detected from the content.
 
 use headcount_model::{DIMENSIONS_MAX, ReadingError, VALUES_MAX, check_meter_name};
+use serde::{Deserialize, Serialize};
 
 use crate::TimeOptions;
 use crate::names::is_named;
@@ -39,7 +40,6 @@ impl Format {
     ];
 
     /// The value of `--format`.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Csv => "csv",
@@ -69,7 +69,6 @@ impl Quotes {
     pub const ALL: [Self; 3] = [Self::Doubled, Self::Backslash, Self::None];
 
     /// The value of `--quotes`.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Doubled => "doubled",
@@ -107,8 +106,9 @@ pub struct Options {
     pub nulls: Vec<String>,
     /// How to read times. If set, the rows are events.
     pub time: Option<TimeOptions>,
-    /// Whether the load goes on after an invalid row.
-    pub skip_invalid: bool,
+    /// Texts that count as written, although they look like nulls, errors, totals or rounded
+    /// numbers.
+    pub literals: Vec<String>,
     /// If set, the rows are readings.
     pub readings: Option<ReadingOptions>,
     /// Whether the rows are to be voided. They then come with what they [show](crate::Shown), and
@@ -117,7 +117,7 @@ pub struct Options {
 }
 
 /// The value of `--value-column` or `--dimension-column`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedColumn {
     /// The name of the meter or the dimension.
     pub name: String,
@@ -144,13 +144,13 @@ impl NamedColumn {
 }
 
 /// How to read rows as readings. Without `values`, the rows only identify readings, as for a void.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ReadingOptions {
     /// The meters.
     pub values: Vec<NamedColumn>,
     /// The dimensions.
     pub dimensions: Vec<NamedColumn>,
-    /// The decimal separator of amounts that are text.
+    /// The decimal separator of amounts that are text, in place of what each column shows.
     pub decimal: Option<char>,
     /// Whether the id is the row hash, to which [`crate::RowIds`] appends an occurrence number.
     pub id_from_row: bool,
@@ -198,6 +198,16 @@ pub(crate) enum Role {
 }
 
 impl Role {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Id => "id",
+            Self::Tenant => "tenant",
+            Self::Time => "time",
+            Self::Amount => "value",
+            Self::Dimension => "dimension",
+        }
+    }
+
     /// Whether the role accepts every typed number and boolean. An id does not.
     #[cfg(any(feature = "xlsx", feature = "parquet"))]
     pub(crate) fn takes_stored(self) -> bool {
@@ -264,6 +274,10 @@ impl Options {
             _ if index < self.keys() + self.meters() => Role::Amount,
             _ => Role::Dimension,
         }
+    }
+
+    pub(crate) fn is_literal(&self, cell: &[u8]) -> bool {
+        self.literals.iter().any(|text| text.as_bytes() == cell)
     }
 
     pub(crate) fn meters(&self) -> usize {

@@ -16,6 +16,8 @@ pub(crate) enum Earlier<'a> {
     Ask(&'a dyn Fn(Sink<'_>) -> Result<(), ReadError>),
     /// This is the read-ahead pass, which accepts only plain rows.
     Asked,
+    /// This pass only asks whether the file has the wanted columns, and stops at a row that does.
+    Probe,
 }
 
 /// Everything about an input file except its bytes.

@@ -78,10 +78,10 @@ fn is_time(name: &str, value: &Value<'_>, now: i64) -> bool {
         return false;
     }
     // With a two-digit year, a version such as 1.10.12 would parse as a date.
-    let is_clear = |date: &str| is_named || text.contains(':') || date.contains("%Y");
+    let is_clear = |format: &str| is_named || text.contains(':') || format.contains("%Y");
     without_format(text).is_ok_and(|moment| event_quarter(moment.roughly(), now).is_ok())
         || is_serial(text, now)
         || fitting(text)
             .iter()
-            .any(|candidate| is_clear(&candidate.date))
+            .any(|candidate| is_clear(candidate.as_str()))
 }

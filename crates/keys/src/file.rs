@@ -107,13 +107,11 @@ pub struct KeyFile(PathBuf);
 
 impl KeyFile {
     /// The file at `path`, which may be missing.
-    #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self(path.into())
     }
 
     /// Where it is.
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
     }
@@ -270,7 +268,6 @@ fn parse(text: &[u8]) -> Result<Vec<AccessKey>, String> {
 
 /// Reads the content of a file and writes it again; `None` if it is not valid.
 #[cfg(feature = "test-util")]
-#[must_use]
 pub fn keys_again(text: &[u8]) -> Option<Vec<u8>> {
     let content = Content {
         version: VERSION,
@@ -363,13 +360,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::key::{NewKey, Scope};
+    use crate::key::{KeyScope, NewKey};
     use headcount_model::TenantName;
 
     fn key(name: &str) -> AccessKey {
         let new = NewKey {
             name: name.into(),
-            scopes: vec![Scope::Read],
+            scopes: vec![KeyScope::Read],
             tenants: vec![TenantName::new("a").expect("a name")],
             ..NewKey::default()
         };

@@ -28,7 +28,7 @@ const RANDOM_BYTES: usize = 20;
 /// What a key may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Scope {
+pub enum KeyScope {
     /// Post items, events and readings. A correction or a negative amount can lower a bill.
     Write,
     /// Read counts and usage, look up ids, list tenants, and list readings with their ids.
@@ -67,7 +67,7 @@ pub struct AccessKey {
     /// The name by which operators list and revoke the key.
     pub name: String,
     /// What the key may do.
-    pub scopes: Vec<Scope>,
+    pub scopes: Vec<KeyScope>,
     /// The tenants that the key covers. Without tenants and prefixes, the key covers all tenants.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tenants: Vec<TenantName>,
@@ -85,9 +85,8 @@ pub struct AccessKey {
     pub hash: blake3::Hash,
 }
 
-impl Scope {
+impl KeyScope {
     /// Its name.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Write => "write",
@@ -101,19 +100,16 @@ impl Scope {
 
 impl AccessKey {
     /// Whether it has a scope.
-    #[must_use]
-    pub fn may(&self, scope: Scope) -> bool {
-        self.scopes.contains(&scope) || self.scopes.contains(&Scope::Admin)
+    pub fn may(&self, scope: KeyScope) -> bool {
+        self.scopes.contains(&scope) || self.scopes.contains(&KeyScope::Admin)
     }
 
     /// Whether the key is restricted to some tenants.
-    #[must_use]
     pub fn is_restricted(&self) -> bool {
         !self.tenants.is_empty() || !self.prefixes.is_empty()
     }
 
     /// Whether the key covers a tenant.
-    #[must_use]
     pub fn allows(&self, tenant: &str) -> bool {
         let is_named = || self.tenants.iter().any(|name| name.as_str() == tenant);
         let has_prefix = || {
@@ -141,7 +137,8 @@ impl AccessKey {
             return Err(WrongKey::TooManyNames);
         }
         // Both see what concerns all tenants.
-        let sees_all = self.scopes.contains(&Scope::Admin) || self.scopes.contains(&Scope::Metrics);
+        let sees_all =
+            self.scopes.contains(&KeyScope::Admin) || self.scopes.contains(&KeyScope::Metrics);
         match (
             sees_all && self.is_restricted(),
             self.prefixes.iter().any(String::is_empty),
@@ -184,7 +181,6 @@ pub struct KeyText(String);
 
 impl KeyText {
     /// The text itself.
-    #[must_use]
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -197,7 +193,6 @@ impl fmt::Debug for KeyText {
 }
 
 /// Removes the texts of keys from `text`, such as a URL into which a client has put its key.
-#[must_use]
 pub fn hide_keys(text: &str) -> String {
     let mut parts = text.split(TEXT_PREFIX);
     let mut hidden = parts.next().unwrap_or_default().to_owned();
@@ -219,7 +214,7 @@ pub struct NewKey {
     /// Its name.
     pub name: String,
     /// What the key may do.
-    pub scopes: Vec<Scope>,
+    pub scopes: Vec<KeyScope>,
     /// Its tenants.
     pub tenants: Vec<TenantName>,
     /// Name prefixes of further tenants that the key covers.
@@ -272,7 +267,11 @@ mod hash {
 mod tests {
     use super::*;
 
-    fn key(scopes: &[Scope], tenants: &[&str], prefixes: &[&str]) -> Result<AccessKey, WrongKey> {
+    fn key(
+        scopes: &[KeyScope],
+        tenants: &[&str],
+        prefixes: &[&str],
+    ) -> Result<AccessKey, WrongKey> {
         let tenant = |name: &&str| TenantName::new(name).expect("a name");
         let new = NewKey {
             name: "k".into(),
@@ -286,16 +285,21 @@ mod tests {
 
     #[test]
     fn a_key_is_limited_to_its_scopes_and_tenants() {
-        let all = [Scope::Write, Scope::Read, Scope::Metrics, Scope::Delete];
+        let all = [
+            KeyScope::Write,
+            KeyScope::Read,
+            KeyScope::Metrics,
+            KeyScope::Delete,
+        ];
         for scope in all {
             let one = key(&[scope], &[], &[]).expect("a key");
             let may = all.map(|other| one.may(other));
             assert_eq!(may, all.map(|other| other == scope));
-            assert!(one.allows("any") && !one.may(Scope::Admin));
+            assert!(one.allows("any") && !one.may(KeyScope::Admin));
         }
-        let admin = key(&[Scope::Admin], &[], &[]).expect("a key");
+        let admin = key(&[KeyScope::Admin], &[], &[]).expect("a key");
         assert!(all.iter().all(|&scope| admin.may(scope)));
-        let some = key(&[Scope::Read], &["a"], &["eu-"]).expect("a key");
+        let some = key(&[KeyScope::Read], &["a"], &["eu-"]).expect("a key");
         let allowed = ["a", "eu-", "eu-1", "", "aa", "eu", "Eu-1"].map(|name| some.allows(name));
         assert_eq!(allowed, [true, true, true, false, false, false, false]);
     }
@@ -303,12 +307,18 @@ mod tests {
     #[test]
     fn keys_that_mislead_are_refused() {
         assert_eq!(key(&[], &[], &[]), Err(WrongKey::NoScope));
-        assert_eq!(key(&[Scope::Admin], &["a"], &[]), Err(WrongKey::Restricted));
-        assert_eq!(key(&[Scope::Read], &[], &[""]), Err(WrongKey::EmptyPrefix));
+        assert_eq!(
+            key(&[KeyScope::Admin], &["a"], &[]),
+            Err(WrongKey::Restricted)
+        );
+        assert_eq!(
+            key(&[KeyScope::Read], &[], &[""]),
+            Err(WrongKey::EmptyPrefix)
+        );
         for name in ["", "a b", "é", "a\n", &"x".repeat(65)] {
             let new = NewKey {
                 name: name.into(),
-                scopes: vec![Scope::Read],
+                scopes: vec![KeyScope::Read],
                 ..NewKey::default()
             };
             assert_eq!(new.make().err(), Some(WrongKey::Name(name.into())));

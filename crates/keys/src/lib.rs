@@ -16,7 +16,7 @@ mod rate;
 #[cfg(feature = "test-util")]
 pub use file::keys_again;
 pub use file::{KeyFile, KeyFileError, Revision};
-pub use key::{AccessKey, KeyLimits, KeyText, NewKey, Scope, WrongKey, hide_keys};
+pub use key::{AccessKey, KeyLimits, KeyScope, KeyText, NewKey, WrongKey, hide_keys};
 pub use rate::Rate;
 
 use std::collections::BTreeMap;
@@ -114,13 +114,11 @@ impl Keys {
     }
 
     /// Whether requests need a key.
-    #[must_use]
     pub fn are_needed(&self) -> bool {
         self.0.load().is_some()
     }
 
     /// The earliest expiry after `now_ms`, in milliseconds since the Unix epoch.
-    #[must_use]
     pub fn next_expiry_ms(&self, now_ms: u64) -> Option<u64> {
         let keys = self.0.load_full()?;
         let expiries = keys.values().filter_map(|key| key.expires_at_ms);
@@ -128,7 +126,6 @@ impl Keys {
     }
 
     /// Whether a key that was found before is still accepted, as it was then.
-    #[must_use]
     pub fn accept(&self, key: &Arc<ActiveKey>, now_ms: impl FnOnce() -> u64) -> bool {
         let keys = self.0.load();
         let present = keys.as_ref().and_then(|keys| keys.get(key.hash.as_bytes()));
@@ -141,7 +138,6 @@ impl Keys {
     ///
     /// The duration depends on the hash of `given` only, from which nobody learns another key's
     /// text.
-    #[must_use]
     pub fn find(&self, given: &[u8], now_ms: impl FnOnce() -> u64) -> Option<Arc<ActiveKey>> {
         let hash = blake3::hash(given);
         let key = self.0.load().as_ref()?.get(hash.as_bytes()).cloned()?;
@@ -159,7 +155,7 @@ mod tests {
         let make = |name: &str, per_s| {
             let new = NewKey {
                 name: name.into(),
-                scopes: vec![Scope::Write],
+                scopes: vec![KeyScope::Write],
                 limits: KeyLimits {
                     requests_per_s: Some(per_s),
                     items_per_s: None,
@@ -190,7 +186,7 @@ mod tests {
         assert!(!keys.are_needed());
         let new = NewKey {
             name: "importer".into(),
-            scopes: vec![Scope::Write],
+            scopes: vec![KeyScope::Write],
             expires_at_ms: Some(1_000),
             ..NewKey::default()
         };

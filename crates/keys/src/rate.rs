@@ -24,7 +24,6 @@ pub struct Rate {
 
 impl Rate {
     /// Allows `per_s` a second, at least 1.
-    #[must_use]
     pub fn new(per_s: u64) -> Self {
         Self {
             per_s: per_s.max(1),

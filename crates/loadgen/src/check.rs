@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::BenchError;
 use super::stats::LoadStats;
-use headcount_client::{ClientError, CounterStatus, CountsRequest, PublicClient, TenantCount};
+use headcount_client::{ClientError, CounterStatus, CountsParams, PublicClient};
 use headcount_model::plural::counted;
 
 /// Number of tenants per request for counts.
@@ -62,31 +62,27 @@ pub(super) async fn counts(
     let mut found = Vec::with_capacity(tenants as usize);
     for start in (0..tenants).step_by(TENANTS_AT_ONCE) {
         let end = tenants.min(start + TENANTS_AT_ONCE as u32);
-        let request = CountsRequest {
-            tenants: (start..end).map(|n| format!("{prefix}-t{n}")).collect(),
-            ..CountsRequest::default()
-        };
-        let rows = exact_counts(client, &request).await?;
-        found.extend(rows.into_iter().map(|row| row.count));
+        let names = Vec::from_iter((start..end).map(|n| format!("{prefix}-t{n}")));
+        found.extend(exact_counts(client, &names).await?);
     }
     Ok(found)
 }
 
 /// Reads the counts until they are exact: the counters may need some time to catch up.
-async fn exact_counts(
-    client: &PublicClient,
-    request: &CountsRequest,
-) -> Result<Vec<TenantCount>, BenchError> {
+async fn exact_counts(client: &PublicClient, tenants: &[String]) -> Result<Vec<u64>, BenchError> {
+    let params = CountsParams::new(tenants);
     let started = Instant::now();
     loop {
-        let answer = client.counts(request).await;
+        let answer = client.counts_with(&params).await;
         let error = match answer {
-            Ok(rows) if rows.len() != request.tenants.len() => {
-                let (found, expected) = (rows.len(), request.tenants.len());
+            Ok(rows) if rows.len() != tenants.len() => {
+                let (found, expected) = (rows.len(), tenants.len());
                 let why = format!("{} for {expected}", counted(found, "count"));
                 return Err(ClientError::Unexpected(why).into());
             }
-            Ok(rows) if rows.iter().all(|row| row.exact) => return Ok(rows),
+            Ok(rows) if rows.iter().all(|(row, _)| row.exact) => {
+                return Ok(rows.iter().map(|(row, _)| row.count).collect());
+            }
             Ok(_) => BenchError::NeverExact(EXACT_TIMEOUT.as_secs()),
             Err(error) if error.is_retryable() => error.into(),
             Err(error) => return Err(error.into()),

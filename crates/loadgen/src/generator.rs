@@ -7,11 +7,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use clap::ValueEnum;
-use serde::Serialize;
-
 use super::draw::{Draws, Tenants, below};
-use super::options::BenchOptions;
+use super::options::{BenchOptions, RequestKind};
 
 /// Width of `Content-Length`. HTTP ignores spaces before a header value, so that the value can be
 /// filled in later.
@@ -19,27 +16,6 @@ const LENGTH_DIGITS: usize = 8;
 
 /// The number of a connection's events that share one timestamp.
 const EVENTS_PER_SECOND: u64 = 100;
-
-/// Kind of the requests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum RequestKind {
-    /// Post items.
-    Items,
-    /// Read counts.
-    Counts,
-    /// Read pages of 100 tenants, each after a random one.
-    Listings,
-    /// Post events: items with times, which advance through 1 May 2025.
-    Events,
-}
-
-impl RequestKind {
-    /// Whether its requests add ids.
-    pub(super) fn posts(self) -> bool {
-        matches!(self, Self::Items | Self::Events)
-    }
-}
 
 /// Settings of all connections.
 #[derive(Debug)]

@@ -25,7 +25,7 @@ mod schedule;
 mod stats;
 mod worker;
 
-pub use generator::RequestKind;
+pub use options::RequestKind;
 pub use options::{BenchOptions, EXAMPLES};
 
 use std::io::{self, Write};
@@ -62,13 +62,8 @@ pub enum BenchError {
     #[error("no answer: {0}")]
     NoAnswer(String),
     /// A response that neither succeeds nor asks for a retry.
-    #[error("request rejected with {status}: {detail}")]
-    Refused {
-        /// The HTTP status.
-        status: u16,
-        /// The detail in the response.
-        detail: String,
-    },
+    #[error("request {0}")]
+    Refused(ClientError),
     /// The operating system refused to start a thread or to return random bytes.
     #[error("could not run the load: {0}")]
     Thread(String),
@@ -105,24 +100,11 @@ pub enum BenchError {
 }
 
 /// Generates load on the coordinator at `url` and writes the results to `output`. An empty `key`
-/// sends no API key.
+/// sends no API key. Returns a warning if the results would mislead.
 ///
 /// # Errors
 /// Nothing could be measured, or the counts are wrong.
 pub async fn run(
-    url: &str,
-    key: &str,
-    options: &BenchOptions,
-    output: &mut impl Write,
-) -> Result<(), BenchError> {
-    run_with_warning(url, key, options, output).await.map(drop)
-}
-
-/// Like [`run`], and returns a warning if the results would mislead.
-///
-/// # Errors
-/// As [`run`].
-pub async fn run_with_warning(
     url: &str,
     key: &str,
     options: &BenchOptions,

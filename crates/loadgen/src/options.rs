@@ -4,11 +4,9 @@
 
 use std::time::Duration;
 
-use clap::{ArgAction, Args};
+use clap::{ArgAction, Args, ValueEnum};
 use headcount_units::{decimal, time, whole};
 use serde::Serialize;
-
-use super::generator::RequestKind;
 
 /// Maximum length of a prefix. With the rest of a name, it stays far below the limits on tenants
 /// and ids.
@@ -16,6 +14,27 @@ const PREFIX_CHARS_MAX: usize = 64;
 
 const MS: Duration = Duration::from_millis(1);
 const HOUR: Duration = Duration::from_secs(3600);
+
+/// Kind of the requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum RequestKind {
+    /// Post items.
+    Items,
+    /// Read counts.
+    Counts,
+    /// Read pages of 100 tenants, each after a random one.
+    Listings,
+    /// Post events: items with times, which advance through 1 May 2025.
+    Events,
+}
+
+impl RequestKind {
+    /// Whether its requests add ids.
+    pub(super) fn posts(self) -> bool {
+        matches!(self, Self::Items | Self::Events)
+    }
+}
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// Examples for the help of the command.

@@ -10,8 +10,8 @@ use serde::Serialize;
 
 use super::check::Checked;
 use super::engine::LoadResult;
-use super::generator::RequestKind;
 use super::options::BenchOptions;
+use super::options::RequestKind;
 use super::stats::LoadStats;
 use headcount_model::plural::counted;
 

@@ -236,9 +236,7 @@ impl Shared {
             let named = answer.head.retry_after_s.map(Duration::from_secs);
             return Ok(Meaning::TryAgain(named.unwrap_or(PAUSE).min(PAUSE_MAX)));
         }
-        Err(BenchError::Refused {
-            status,
-            detail: headcount_client::ClientError::with_remedy(status, detail(answer.body)),
-        })
+        let error = headcount_client::ClientError::refused(status, detail(answer.body));
+        Err(BenchError::Refused(error.with_remedy()))
     }
 }

@@ -1,5 +1,5 @@
-//! A cluster's log on RabbitMQ. Each counter has a durable queue per partition, and coordinators
-//! publish every batch to all queues of its partition.
+//! A cluster's log on RabbitMQ. Each counter has a durable queue, and coordinators publish every
+//! batch to all queues. Each partition of a cluster has such a log, under a prefix of its own.
 //!
 //! Invariant: an append succeeds only after the queue of every target counter has confirmed the
 //! batch, and a lost queue is redeclared only after the loss is recorded. Pure functions make the
@@ -34,12 +34,11 @@ mod spend_lock;
 
 pub use admin::barrier::publish_barrier;
 pub use admin::operator::{
-    OperatorError, Poison, SkipOutcome, depths, remove_counter, remove_counter_unless, skip_poison,
+    OperatorError, Poison, SkipOutcome, depths, remove_counter, skip_poison,
 };
 pub use admin::remake::{QueueFault, remake_queue};
 pub use admin::seal::{SealOptions, seal_cluster};
 pub use admin::survey::survey_counters;
-pub use broker::connection::SMALL_FRAME_BYTES;
 pub use consume::consumer::AmqpDeliveries;
 pub use consume::session::ConsumerStatus;
 pub use discovery::presence::Presence;
@@ -50,11 +49,9 @@ pub use options::{
     AccessSource, AmqpOptions, AmqpUrl, AmqpUrlError, BrokerAccess, BrokerHealth, HistoryCheck,
     HistoryVerdict, Layout, NamedCounters, PlacedReplica, QueueType,
 };
-/// The former name of [`HeardNode`].
-pub use peers::HeardNode as Sighting;
 pub use peers::{
-    AcrossPartitions, Announcement, ConflictDetector, HeardNode, Nodes, Role, ServiceClaim,
-    Witnesses, cannot_complete, claims, may_be_bypassed, not_reached,
+    AcrossPartitions, Announcement, Confirmed, ConflictDetector, Expected, HeardNode, Nodes, Role,
+    ServiceClaim, Witnesses, cannot_complete, claims, confirmed, may_be_bypassed, not_reached,
 };
 pub use publish::publisher::AmqpLog;
 pub use publish::state::{AmqpRole, LogStatus, Rename};

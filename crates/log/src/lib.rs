@@ -24,7 +24,8 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use headcount_model::{Batch, BatchId, KeptGeneration, NewItems};
+use headcount_model::NewItems;
+use headcount_replication::{Batch, BatchId, KeptGeneration};
 
 /// Why an append failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -54,8 +55,8 @@ pub trait Log: Clone + Send + Sync + 'static {
     /// Appends a batch and waits until it is durable. Returns which of its items were new, if the
     /// log [can](Self::tells_new).
     ///
-    /// The caller keeps one append in flight per (epoch, partition), so that a gap in the sequences
-    /// always proves a loss and never a race. Dropping the future does not cancel the append.
+    /// The caller keeps one append in flight per epoch, so that a gap in the sequences always
+    /// proves a loss and never a race. Dropping the future does not cancel the append.
     fn append(
         &self,
         batch: Arc<Batch>,
@@ -80,11 +81,36 @@ pub enum Delivered {
     /// incomplete until it has caught up.
     PossibleLoss {
         /// The evidence, for the operator.
-        why: String,
+        why: LossEvidence,
     },
     /// The store must record this generation. It makes no statement about batches, and batches may
     /// follow before it is acknowledged.
     Generation(KeptGeneration),
+}
+
+/// Why batches may have been lost.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LossEvidence {
+    /// The cluster starts from a backup, of which this store has nothing yet.
+    NotRestored,
+    /// Anything else, in words for the operator.
+    Other(String),
+}
+
+impl LossEvidence {
+    /// The words for the operator.
+    pub fn as_str(&self) -> &str {
+        match self {
+            Self::NotRestored => headcount_replication::NOT_RESTORED,
+            Self::Other(why) => why,
+        }
+    }
+}
+
+impl From<&str> for LossEvidence {
+    fn from(why: &str) -> Self {
+        Self::Other(why.to_owned())
+    }
 }
 
 /// The number of a delivery among all deliveries of one consumer: 1, 2, 3…
@@ -95,7 +121,6 @@ pub struct DeliveryTag(u64);
 
 impl DeliveryTag {
     /// The tag of the next delivery.
-    #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)
     }
@@ -148,7 +173,6 @@ pub struct StoreStatus {
 
 impl StoreStatus {
     /// Whether the store has ever applied a batch or consumed from a broker.
-    #[must_use]
     pub fn has_history(&self) -> bool {
         self.holds_position || self.generation.is_some_and(|kept| kept.is_placed)
     }

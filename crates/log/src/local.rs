@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use headcount_model::{Batch, BatchId, NewItems};
+use headcount_model::NewItems;
+use headcount_replication::{Batch, BatchId};
 
 use super::{AppendError, Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag, Log};
 
-/// Maximum number of appends that wait in the channel. Each (epoch, partition) has one in flight.
+/// Maximum number of appends that wait in the channel. Each epoch has one in flight.
 const APPENDS_WAITING_MAX: usize = 64;
 
 struct Append {
@@ -38,7 +39,6 @@ struct PendingAppend {
 }
 
 /// Makes a log within this process.
-#[must_use]
 pub fn local() -> (LocalLog, LocalDeliveries) {
     let (sender, receiver) = mpsc::channel(APPENDS_WAITING_MAX);
     let deliveries = LocalDeliveries {

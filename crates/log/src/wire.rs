@@ -9,7 +9,7 @@
 //! |---|---|
 //! | magic `HCB` | 3 |
 //! | format version, 1 to 7 | 1 |
-//! | partition | 2 |
+//! | partition, always 0 | 2 |
 //! | epoch | 16 |
 //! | sequence, 1 to 2^64 - 2 | 8 |
 //! | accepted at, ms since the Unix epoch | 8 |
@@ -40,9 +40,12 @@
 use thiserror::Error;
 
 use headcount_model::{
-    Acceptance, Batch, BatchId, Completes, CounterName, Epoch, Fields, GroupKind, ITEM_HASH_BYTES,
-    ItemHash, ItemHashes, LOSSES_PER_RECORD_MAX, LossId, Malformed, NamedLosses, Partition,
-    TenantItems, first_kind, has_extended, has_readings, is_sequence,
+    Fields, GroupKind, ITEM_HASH_BYTES, ItemHash, ItemHashes, Malformed, OtherPartition,
+    SolePartition, TenantItems, first_kind, has_extended, has_readings,
+};
+use headcount_replication::{
+    Acceptance, Batch, BatchId, Completes, CounterName, Epoch, LOSSES_PER_RECORD_MAX, LossId,
+    NamedLosses, is_sequence,
 };
 
 const MAGIC: [u8; 3] = *b"HCB";
@@ -63,7 +66,7 @@ pub const VERSION_DELETIONS: u8 = 4;
 pub const VERSION_READINGS: u8 = 5;
 
 /// The format version of batches with the ids of readings, or with readings beyond the limits of
-/// release 0.4. Agreeing on this version also enables lists and periods with arbitrary bounds.
+/// release 0.4.
 pub const VERSION_EXTENDED: u8 = 6;
 
 /// The format version of batches with a horizon.
@@ -96,22 +99,15 @@ pub enum BatchDecodeError {
     /// The bytes do not match their checksum.
     #[error("the batch does not match its checksum")]
     Checksum,
-    /// The batch belongs to another partition than its queue. It must not be applied, because its
-    /// items would be added to the count of another tenant.
-    #[error("the batch belongs to partition {found}, but its queue to partition {expected}")]
-    Partition {
-        /// The batch's partition.
-        found: Partition,
-        /// The partition of the queue.
-        expected: Partition,
-    },
+    /// The batch names a partition, which no release does.
+    #[error("the batch is not of this log: {0}")]
+    Partition(#[from] OtherPartition),
     /// The checksum is right but the content violates the format: the encoder has a bug.
     #[error("malformed batch: {0}")]
     Malformed(&'static str),
 }
 
 /// Maximum size of an encoded batch of these items, in bytes.
-#[must_use]
 pub fn batch_bytes(tenants: &[TenantItems]) -> usize {
     OVERHEAD_BYTES + tenants.iter().map(tenant_bytes).sum::<usize>()
 }
@@ -124,14 +120,12 @@ impl From<Malformed> for BatchDecodeError {
 
 /// Size of a tenant's items in an encoded batch, in bytes.
 #[inline]
-#[must_use]
 pub fn tenant_bytes(items: &TenantItems) -> usize {
-    2 + items.tenant.as_str().len() + 4 + items.hashes.len() * ITEM_HASH_BYTES
+    2 + items.tenant.bytes() + 4 + items.hashes.len() * ITEM_HASH_BYTES
 }
 
 /// Splits `tenants` into parts that contain each item once, in the same order. Each part, encoded
 /// as a batch, has at most `bytes_max` bytes, unless it is a single item.
-#[must_use]
 pub fn parts(tenants: &[TenantItems], bytes_max: usize) -> Vec<Vec<TenantItems>> {
     let mut parts = Vec::new();
     let mut part = Vec::new();
@@ -139,7 +133,7 @@ pub fn parts(tenants: &[TenantItems], bytes_max: usize) -> Vec<Vec<TenantItems>>
     for group in tenants {
         let of_hashes = |hashes: &[_]| TenantItems {
             tenant: group.tenant.clone(),
-            hashes: ItemHashes::from_slice(hashes),
+            hashes: ItemHashes::from(hashes),
         };
         let name_bytes = tenant_bytes(&of_hashes(&[]));
         let mut rest = &group.hashes[..];
@@ -171,8 +165,7 @@ pub fn parts(tenants: &[TenantItems], bytes_max: usize) -> Vec<Vec<TenantItems>>
 
 /// The format version of a batch with this acceptance. A counter that does not support the version
 /// halts at the batch.
-#[must_use]
-pub fn version_of(acceptance: Option<&Acceptance>) -> u8 {
+fn version_of(acceptance: Option<&Acceptance>) -> u8 {
     match acceptance.map(|accepted| &accepted.completes) {
         Some(Completes::Named(_)) => VERSION_NAMING,
         _ => VERSION,
@@ -186,7 +179,6 @@ fn version_for(items: &[TenantItems], acceptance: Option<&Acceptance>) -> u8 {
 
 /// The format version that these items require; `None` if every release can read them.
 #[inline]
-#[must_use]
 pub fn version_to_agree(items: &[TenantItems]) -> Option<u8> {
     match first_kind(items) {
         GroupKind::Ids => None,
@@ -200,13 +192,12 @@ pub fn version_to_agree(items: &[TenantItems]) -> Option<u8> {
 }
 
 /// Encodes a batch.
-#[must_use]
 pub fn encode(batch: &Batch) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(batch_bytes(batch.tenants()));
     let id = batch.id();
     bytes.extend_from_slice(&MAGIC);
     bytes.push(version_for(batch.tenants(), batch.acceptance()));
-    bytes.extend_from_slice(&id.partition.0.to_le_bytes());
+    bytes.extend_from_slice(&SolePartition::NUMBER.to_le_bytes());
     bytes.extend_from_slice(&id.epoch.0.to_le_bytes());
     bytes.extend_from_slice(&id.sequence.to_le_bytes());
     bytes.extend_from_slice(&batch.accepted_at_ms().to_le_bytes());
@@ -238,8 +229,8 @@ pub fn decode(bytes: &[u8]) -> Result<Batch, BatchDecodeError> {
     }
     let body = checked_body(bytes)?;
     let mut fields = Fields(body.get(MAGIC.len() + 1..).unwrap_or_default());
+    SolePartition::try_from(u16::from_le_bytes(fields.take()?))?;
     let id = BatchId {
-        partition: Partition(u16::from_le_bytes(fields.take()?)),
         epoch: Epoch(u128::from_le_bytes(fields.take()?)),
         sequence: u64::from_le_bytes(fields.take()?),
     };
@@ -257,7 +248,7 @@ pub fn decode(bytes: &[u8]) -> Result<Batch, BatchDecodeError> {
             ));
         }
         let hashes = match hashes {
-            [one] => ItemHashes::from_buf([ItemHash(*one)]),
+            [one] => ItemHashes::inline([ItemHash(*one)]),
             // Collecting into a vector is faster, because its length is known.
             many => ItemHashes::from_vec(many.iter().copied().map(ItemHash).collect()),
         };
@@ -295,27 +286,10 @@ fn checked_body(bytes: &[u8]) -> Result<&[u8], BatchDecodeError> {
 
 /// Whether `bytes` are an intact batch of a later release. Every version has the magic, its number
 /// and the checksum in the same places.
-#[must_use]
 pub fn is_of_later_release(bytes: &[u8]) -> bool {
     let body = checked_body(bytes).ok();
     let version = body.and_then(|body| body.strip_prefix(&MAGIC)?.first());
     version.is_some_and(|version| *version > VERSION_READ_MAX)
-}
-
-/// Decodes a batch from a queue that contains only batches of `partition`.
-///
-/// # Errors
-/// Any error of [`decode`], or [`BatchDecodeError::Partition`].
-pub fn decode_of(partition: Partition, bytes: &[u8]) -> Result<Batch, BatchDecodeError> {
-    let batch = decode(bytes)?;
-    let found = batch.id().partition;
-    if found != partition {
-        return Err(BatchDecodeError::Partition {
-            found,
-            expected: partition,
-        });
-    }
-    Ok(batch)
 }
 
 fn encode_acceptance(acceptance: Option<&Acceptance>, bytes: &mut Vec<u8>) {
@@ -402,9 +376,9 @@ mod tests {
 
     use super::*;
     use headcount_model::{
-        COMPLETED_PER_RECORD_MAX, GroupName, GroupedItems, Horizon, Partitioning, Quarter,
-        SEQUENCE_MAX, TenantName, item_count,
+        GroupName, GroupedItems, Horizon, Partitioning, Quarter, TenantName, item_count,
     };
+    use headcount_replication::{COMPLETED_PER_RECORD_MAX, SEQUENCE_MAX};
 
     /// Valid sequences, including the extremes.
     fn sequences() -> impl Strategy<Value = u64> {
@@ -429,11 +403,10 @@ mod tests {
             },
             hashes: hashes.into(),
         });
-        let id = (any::<u16>(), any::<u128>(), sequences());
+        let id = (any::<u128>(), sequences());
         (id, any::<u64>(), prop::collection::vec(items, 0..6)).prop_map(
-            |((partition, epoch, sequence), accepted_at_ms, items)| {
+            |((epoch, sequence), accepted_at_ms, items)| {
                 let id = BatchId {
-                    partition: Partition(partition),
                     epoch: Epoch(epoch),
                     sequence,
                 };
@@ -559,7 +532,6 @@ mod tests {
 
     fn id(sequence: u64) -> BatchId {
         BatchId {
-            partition: Partition(0),
             epoch: Epoch(1),
             sequence,
         }
@@ -743,7 +715,6 @@ mod tests {
     fn an_out_of_range_sequence_is_refused() {
         for sequence in [0, u64::MAX] {
             let id = BatchId {
-                partition: Partition(0),
                 epoch: Epoch(1),
                 sequence,
             };
@@ -757,7 +728,6 @@ mod tests {
     fn an_acceptance_of_no_or_too_many_sequences_is_refused() {
         let decoded = |losses: &[(u64, u64)]| {
             let id = BatchId {
-                partition: Partition(0),
                 epoch: Epoch(1),
                 sequence: 1,
             };
@@ -785,19 +755,10 @@ mod tests {
 
     #[test]
     fn a_batch_of_another_partition_is_refused() {
-        let id = BatchId {
-            partition: Partition(7),
-            epoch: Epoch(1),
-            sequence: 1,
-        };
-        let batch = Batch::new(id, 0, Vec::new());
-        let bytes = encode(&batch);
-        assert_eq!(decode_of(Partition(7), &bytes), Ok(batch));
-        let refused = BatchDecodeError::Partition {
-            found: Partition(7),
-            expected: Partition(0),
-        };
-        assert_eq!(decode_of(Partition(0), &bytes), Err(refused));
+        let mut bytes = encode(&Batch::new(id(1), 0, Vec::new()));
+        bytes.truncate(bytes.len() - 4);
+        bytes[MAGIC.len() + 1] = 7;
+        assert_eq!(decode(&summed(bytes)), Err(OtherPartition(7).into()));
     }
 
     #[test]

@@ -69,7 +69,6 @@ impl Display for SocketAddress {
 
 impl SocketAddress {
     /// The URL for clients: `http://address` or `unix:/path`.
-    #[must_use]
     pub fn url(&self) -> String {
         match self {
             Self::Tcp(address) => format!("http://{address}"),
@@ -78,7 +77,6 @@ impl SocketAddress {
     }
 
     /// Whether only processes on this machine can connect.
-    #[must_use]
     pub fn is_local(&self) -> bool {
         match self {
             Self::Tcp(address) => address.ip().is_loopback(),

@@ -97,13 +97,11 @@ impl Stream {
     }
 
     /// Whether the system itself closes a connection to a peer that does not accept data.
-    #[must_use]
     pub fn is_given_up_by_the_system(&self) -> bool {
         cfg!(target_os = "linux") && matches!(self, Self::Tcp(_))
     }
 
     /// Splits the connection into its two directions.
-    #[must_use]
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {
         match self {
             Self::Tcp(stream) => {

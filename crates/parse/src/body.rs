@@ -6,18 +6,18 @@
 use serde::de::DeserializeSeed;
 use serde_json::value::RawValue;
 
-use crate::collector::{Collector, Raw, RawItem, Shape};
+use crate::collector::{Collector, ElementParser, Raw, RawItem};
 use crate::options::Format;
 use crate::outcome::{Items, ParseError};
 use crate::plain::Scanner;
 use crate::seeds::{BodySeed, ItemSeed, read_unpaired, unpaired_item};
 use headcount_model::BYTE_ORDER_MARK;
 
-/// Parses a whole body. Monomorphized per shape, so items do not pay for the fields of events.
-pub(crate) fn read<S: Shape>(
+/// Parses a whole body. Monomorphized per parser, so items do not pay for the fields of events.
+pub(crate) fn read<P: ElementParser>(
     format: Format,
     body: &[u8],
-    mut collector: Collector<'_, S>,
+    mut collector: Collector<'_, P>,
 ) -> Result<Items, ParseError> {
     let text = body
         .strip_prefix(BYTE_ORDER_MARK.as_bytes())
@@ -26,8 +26,12 @@ pub(crate) fn read<S: Shape>(
     match (std::str::from_utf8(text), format) {
         (Ok(text), Format::Json) => read_json(text, skipped, &mut collector)?,
         (Ok(text), Format::Ndjson) => {
-            for (index, line) in text.split('\n').enumerate() {
-                read_line(index, line, skipped, &mut collector)?;
+            // Several times faster than `str::split`, on lines as long as those of readings.
+            let ends = memchr::memchr_iter(b'\n', text.as_bytes()).chain([text.len()]);
+            let mut start = 0;
+            for (index, end) in ends.enumerate() {
+                read_line(index, &text[start..end], skipped, &mut collector)?;
+                start = end + 1;
             }
         }
         (Err(_), Format::Ndjson) if collector.leaves_out() => {
@@ -65,17 +69,17 @@ enum Taken {
 }
 
 /// Passes the plain items at the start of a JSON body to `collector`.
-fn read_plain_body<S: Shape>(text: &str, collector: &mut Collector<'_, S>) -> Taken {
+fn read_plain_body<P: ElementParser>(text: &str, collector: &mut Collector<'_, P>) -> Taken {
     let mut scanner = Scanner::new(text);
     if !scanner.skip(b'[') {
-        let Some(fields) = read_plain_item(collector.shape(), text) else {
+        let Some(fields) = read_plain_item(collector.parser(), text) else {
             return Taken::Elements(0);
         };
         collector.take(0, None, &RawItem::Object(fields));
         return Taken::All;
     }
     let mut index = 0;
-    while let Some(fields) = collector.shape().read_plain(&mut scanner) {
+    while let Some(fields) = collector.parser().read_plain(&mut scanner) {
         collector.take(index, Some(index), &RawItem::Object(fields));
         index += 1;
         if collector.is_stopped() {
@@ -94,18 +98,18 @@ fn read_plain_body<S: Shape>(text: &str, collector: &mut Collector<'_, S>) -> Ta
 }
 
 /// The fields of the item in `text`, if it is plain and nothing follows it.
-fn read_plain_item<'a, S: Shape>(shape: &S, text: &'a str) -> Option<S::Fields<'a>> {
+fn read_plain_item<'a, P: ElementParser>(parser: &P, text: &'a str) -> Option<P::Fields<'a>> {
     let mut scanner = Scanner::new(text);
-    shape
+    parser
         .read_plain(&mut scanner)
         .filter(|_| scanner.is_at_end())
 }
 
 /// Parses a JSON body. `text` lacks the first `skipped` bytes, which are a byte order mark.
-fn read_json<S: Shape>(
+fn read_json<P: ElementParser>(
     text: &str,
     skipped: usize,
-    collector: &mut Collector<'_, S>,
+    collector: &mut Collector<'_, P>,
 ) -> Result<(), ParseError> {
     let Taken::Elements(taken) = read_plain_body(text, collector) else {
         return Ok(());
@@ -135,26 +139,26 @@ fn read_json<S: Shape>(
 
 /// Reads the line with this index. `skipped` is the number of bytes of the body that were skipped
 /// before the first line.
-fn read_line<S: Shape>(
+fn read_line<P: ElementParser>(
     index: usize,
     line: &str,
     skipped: usize,
-    collector: &mut Collector<'_, S>,
+    collector: &mut Collector<'_, P>,
 ) -> Result<(), ParseError> {
     if collector.is_stopped() || line.bytes().all(|byte| byte.is_ascii_whitespace()) {
         return Ok(());
     }
-    if let Some(fields) = read_plain_item(collector.shape(), line) {
+    if let Some(fields) = read_plain_item(collector.parser(), line) {
         collector.take(index, None, &RawItem::Object(fields));
         return Ok(());
     }
     let mut json = serde_json::Deserializer::from_str(line);
-    let seed = ItemSeed::<S, false>(collector.shape());
+    let seed = ItemSeed::<P, false>(collector.parser());
     let parsed = seed.deserialize(&mut json).and_then(|item| {
         json.end()?;
         Ok(item)
     });
-    let error = match parsed.or_else(|error| unpaired_line(collector.shape(), line).ok_or(error)) {
+    let error = match parsed.or_else(|error| unpaired_line(collector.parser(), line).ok_or(error)) {
         Ok(item) => {
             collector.take(index, None, &item);
             return Ok(());
@@ -175,11 +179,11 @@ fn read_line<S: Shape>(
 }
 
 /// Parses a line that is valid JSON except for an unpaired surrogate in a string.
-pub(crate) fn unpaired_line<'a, S: Shape>(shape: &S, line: &'a str) -> Option<Raw<'a, S>> {
+pub(crate) fn unpaired_line<'a, P: ElementParser>(parser: &P, line: &'a str) -> Option<Raw<'a, P>> {
     let json: Option<&RawValue> = may_be_unpaired(line)
         .then(|| serde_json::from_str(line).ok())
         .flatten();
-    json.and_then(|json| unpaired_item(shape, json).ok())
+    json.and_then(|json| unpaired_item(parser, json).ok())
 }
 
 /// Whether an unpaired surrogate may be the only reason why `json` failed to parse.
@@ -188,10 +192,10 @@ fn may_be_unpaired(json: &str) -> bool {
 }
 
 /// Reads lines, and leaves out those that are not UTF-8.
-fn read_bytes<S: Shape>(
+fn read_bytes<P: ElementParser>(
     text: &[u8],
     skipped: usize,
-    collector: &mut Collector<'_, S>,
+    collector: &mut Collector<'_, P>,
 ) -> Result<(), ParseError> {
     for (index, line) in text.split(|byte| *byte == b'\n').enumerate() {
         match std::str::from_utf8(line) {

@@ -6,9 +6,10 @@ use serde::de::MapAccess;
 
 use crate::faults::{Faults, ItemLocation};
 use crate::found::Body;
-use crate::options::{Format, Layout, Rules};
+use crate::options::{BodySpec, Format, Rules};
 use crate::outcome::{Items, ParseError};
 use crate::plain::Scanner;
+use headcount_model::PostKind;
 
 /// One element of the body, before it is validated.
 pub(crate) enum RawItem<Fields> {
@@ -16,12 +17,12 @@ pub(crate) enum RawItem<Fields> {
     Other(&'static str),
 }
 
-/// An element that was read as the shape `S`.
-pub(crate) type Raw<'a, S> = RawItem<<S as Shape>::Fields<'a>>;
+/// An element that was read by the parser `P`.
+pub(crate) type Raw<'a, P> = RawItem<<P as ElementParser>::Fields<'a>>;
 
 /// A kind of body element, such as item, event or reading: parses its fields, and collects the
 /// valid elements.
-pub(crate) trait Shape {
+pub(crate) trait ElementParser {
     /// The fields of an element, before they are validated.
     type Fields<'a>;
 
@@ -50,7 +51,7 @@ pub(crate) trait Shape {
         vec!["id", "tenant"]
     }
 
-    /// Whether the shape's own size limit is reached, even if the item limit is not.
+    /// Whether the parser's own size limit is reached, even if the item limit is not.
     fn is_full(&self) -> bool {
         false
     }
@@ -66,41 +67,39 @@ pub(crate) trait Shape {
 }
 
 /// Collects valid items, and errors.
-pub(crate) struct Collector<'r, S> {
+pub(crate) struct Collector<'r, P> {
     items_max: usize,
     /// The number of items read, valid or not.
     read: usize,
     has_too_many: bool,
-    shape: S,
+    parser: P,
     faults: Faults<'r>,
 }
 
-impl<'r, S: Shape> Collector<'r, S> {
-    pub(crate) fn new(shape: S, items_max: usize, rules: Rules<'r>) -> Self {
+impl<'r, P: ElementParser> Collector<'r, P> {
+    #[inline]
+    pub(crate) fn new(parser: P, spec: &BodySpec, rules: Rules<'r>) -> Self {
+        let mut faults = Faults::new(rules);
+        faults.names = spec.names.clone();
+        faults.voids_readings = spec.kind == PostKind::ReadingVoids;
         Self {
-            items_max,
+            items_max: spec.items_max,
             read: 0,
             has_too_many: false,
-            shape,
-            faults: Faults::new(rules),
+            parser,
+            faults,
         }
     }
 
-    pub(crate) fn shape(&self) -> &S {
-        &self.shape
-    }
-
-    /// Makes errors name fields by their paths in `layout`.
-    pub(crate) fn naming(mut self, layout: &Layout) -> Self {
-        self.faults.layout = Some(Box::new(layout.clone()));
-        self
+    pub(crate) fn parser(&self) -> &P {
+        &self.parser
     }
 
     /// Discards everything collected, to read the same body in another way.
     pub(crate) fn start_again(&mut self) {
         self.read = 0;
         self.has_too_many = false;
-        self.shape.clear();
+        self.parser.clear();
         self.faults.clear();
     }
 
@@ -115,19 +114,19 @@ impl<'r, S: Shape> Collector<'r, S> {
     }
 
     /// Adds the item with this index. `position` is its place in the array, if the body is one.
-    pub(crate) fn take(&mut self, index: usize, position: Option<usize>, item: &Raw<'_, S>) {
+    pub(crate) fn take(&mut self, index: usize, position: Option<usize>, item: &Raw<'_, P>) {
         if !self.has_room() {
             return;
         }
         let place = ItemLocation { index, position };
         match item {
             RawItem::Other(found) => {
-                let detail = format!("must be {}, not {found}", S::EXPECTED);
+                let detail = format!("must be {}, not {found}", P::EXPECTED);
                 self.faults.of_item(place, detail);
             }
             RawItem::Object(fields) => {
-                self.shape.take(fields, place, &mut self.faults);
-                self.faults.end_item(place, || self.shape.tenant(fields));
+                self.parser.take(fields, place, &mut self.faults);
+                self.faults.end_item(place, || self.parser.tenant(fields));
             }
         }
     }
@@ -140,7 +139,7 @@ impl<'r, S: Shape> Collector<'r, S> {
     }
 
     fn has_room(&mut self) -> bool {
-        if self.read >= self.items_max || self.shape.is_full() {
+        if self.read >= self.items_max || self.parser.is_full() {
             self.has_too_many = true;
             return false;
         }
@@ -151,12 +150,14 @@ impl<'r, S: Shape> Collector<'r, S> {
     /// Adds to the errors of missing fields what the body `text`, which has been read, has instead.
     pub(crate) fn explain(&mut self, format: Format, text: &[u8]) {
         if self.faults.has_errors() && !self.has_too_many {
-            let required = &self.shape.required();
-            self.faults.explain(&Body {
+            let required = &self.parser.required();
+            let body = Body {
                 format,
                 text,
                 required,
-            });
+            };
+            self.faults
+                .extend_errors(|errors, has_room| body.explain(errors, has_room));
         }
     }
 
@@ -164,12 +165,12 @@ impl<'r, S: Shape> Collector<'r, S> {
         if self.has_too_many {
             return Err(ParseError::TooMany(self.read));
         }
-        self.shape.end(&mut self.faults);
+        self.parser.end(&mut self.faults);
         let (invalid_items, left_out) = self.faults.finish(self.read)?;
         Ok(Items {
             count: self.read - invalid_items,
             left_out,
-            ..self.shape.into_items()
+            ..self.parser.into_items()
         })
     }
 }

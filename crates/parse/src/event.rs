@@ -1,27 +1,21 @@
 //! Parses events: items that may have a time.
 //!
-//! Invariant: only an event without `time` gets the current time. An unparsable time, including
-//! `null`, is an error: the event would count in a period in which it did not happen.
+//! Invariant: a field that marks a reading or a CloudEvent is an error, so that neither is counted
+//! as an event by mistake.
 
 use std::borrow::Cow;
 
-use jiff::tz::TimeZone;
 use serde::de::MapAccess;
 use serde_json::value::RawValue;
-use thiserror::Error;
 
-use crate::collector::Shape;
-use crate::faults::{Faults, ItemLocation, REPEATED, When};
-use crate::item::{ItemFields, ItemShape};
+use crate::clock::Clock;
+use crate::collector::ElementParser;
+use crate::faults::{Faults, ItemLocation};
+use crate::item::{ItemFields, ItemParser};
 use crate::json::{Field, FieldName, Written, field_of_json, next_name};
 use crate::outcome::Items;
 use crate::plain::Scanner;
-use crate::zoned::without_zone;
-use crate::{ItemError, Reason};
-use headcount_calendar::{
-    Numbers, TimeError, event_quarter, parse_instant_in, parse_instant_ms, parse_unix,
-};
-use headcount_model::{Grouper, Quarter};
+use headcount_model::Grouper;
 
 /// Why an event must not have a field `value`.
 pub(crate) const NOT_SUMMED: &str = "is not supported: ids are counted, and nothing is summed. \
@@ -33,7 +27,7 @@ pub(crate) const OTHER_TYPE: &str = "marks a CloudEvent: send one with Content-T
                           application/cloudevents-batch+json";
 
 /// Parses and collects events.
-pub(crate) struct EventShape {
+pub(crate) struct EventParser {
     clock: Clock<'static>,
     sightings: Grouper,
 }
@@ -68,108 +62,7 @@ impl FieldName for Name {
     }
 }
 
-/// Why a field is not a time. The messages follow "time …".
-#[derive(Debug, Error)]
-enum TimeFault {
-    #[error(transparent)]
-    Time(#[from] TimeError),
-    #[error("{REPEATED}")]
-    Repeated,
-    #[error("must be a string or a number, not {0}; leave it out to use the clock of the service")]
-    Other(&'static str),
-}
-
-/// Reads the times of events.
-#[derive(Clone, Copy)]
-pub(crate) struct Clock<'z> {
-    /// The present Unix time, in seconds.
-    pub(crate) now: i64,
-    /// The zone of times without an offset. If `None`, such times are invalid.
-    pub(crate) zone: Option<&'z TimeZone>,
-}
-
-impl Clock<'_> {
-    /// Records an occurrence of the time field. A log shipper may add a duplicate in another format
-    /// or precision, so duplicates are an error only if their whole seconds differ.
-    #[inline]
-    pub(crate) fn set<'a>(self, time: &mut Written<'a>, json: &'a str) {
-        match *time {
-            Written::Missing => *time = Written::Once(json),
-            Written::Once(first) if self.is_same(first, json) => {}
-            _ => *time = Written::Repeated,
-        }
-    }
-
-    #[cold]
-    fn is_same(self, first: &str, second: &str) -> bool {
-        matches!((self.seconds(first), self.seconds(second)), (Ok(a), Ok(b)) if a == b)
-    }
-
-    /// Returns the quarter-hour of an event; otherwise adds its error.
-    #[inline]
-    pub(crate) fn quarter(
-        self,
-        time: Written<'_>,
-        place: ItemLocation,
-        faults: &mut Faults<'_>,
-    ) -> Option<Quarter> {
-        let quarter = match time {
-            Written::Missing => Ok(Quarter::nearest(self.now)),
-            Written::Repeated => Err(TimeFault::Repeated),
-            Written::Once(json) => self
-                .seconds(json)
-                .and_then(|seconds| Ok(event_quarter(seconds, self.now)?)),
-        };
-        match quarter {
-            Err(TimeFault::Time(TimeError::NoOffset)) => faults.because(Reason::OFFSET),
-            Err(TimeFault::Time(TimeError::Late)) => faults.next_code = ItemError::TIME_AHEAD,
-            _ => {}
-        }
-        faults.checked(place, "time", quarter)
-    }
-
-    /// Returns the Unix time of a reading in milliseconds; otherwise adds its error.
-    pub(crate) fn milliseconds(
-        self,
-        time: Written<'_>,
-        place: ItemLocation,
-        faults: &mut Faults<'_>,
-    ) -> Option<u64> {
-        let (Some(_), Written::Once(json)) = (self.quarter(time, place, faults), time) else {
-            return None;
-        };
-        let text = field_of_json(json);
-        let read = without_zone(text.text().unwrap_or(json))
-            .and_then(|text| parse_instant_ms(text, Numbers::Json, self.zone));
-        faults.checked(place, "time", read).map(i64::cast_unsigned)
-    }
-
-    #[inline]
-    pub(crate) fn when(self, time: Written<'_>) -> When<'_> {
-        match time {
-            Written::Once(json) => When::Own(json.trim_matches('"'), self.now),
-            Written::Missing | Written::Repeated => When::Missing,
-        }
-    }
-
-    fn seconds(self, json: &str) -> Result<i64, TimeFault> {
-        if let Some(b'-' | b'0'..=b'9') = json.as_bytes().first() {
-            return Ok(parse_unix(json)?);
-        }
-        match field_of_json(json) {
-            // Many writers of JSON put integers of 64 bits in quotes.
-            Field::Text(text) => Ok(parse_instant_in(
-                without_zone(&text)?,
-                Numbers::Plain,
-                self.zone,
-            )?),
-            Field::Other(found) => Err(TimeFault::Other(found)),
-            _ => Err(TimeError::Form.into()),
-        }
-    }
-}
-
-impl EventShape {
+impl EventParser {
     pub(crate) fn new(now: i64) -> Self {
         let (clock, sightings) = (Clock { now, zone: None }, Grouper::default());
         Self { clock, sightings }
@@ -192,10 +85,10 @@ impl<'a> EventFields<'a> {
     }
 }
 
-impl Shape for EventShape {
+impl ElementParser for EventParser {
     type Fields<'a> = EventFields<'a>;
 
-    const EXPECTED: &'static str = ItemShape::EXPECTED;
+    const EXPECTED: &'static str = ItemParser::EXPECTED;
 
     fn read<'de, A: MapAccess<'de>, const UNPAIRED: bool>(
         &self,

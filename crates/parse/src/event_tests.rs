@@ -5,8 +5,9 @@
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
+use super::tests::{JSON, NDJSON};
 use super::*;
-use headcount_model::{ItemHash, TenantItems, TenantName};
+use headcount_model::{ItemHash, Quarter, TenantItems, TenantName};
 
 /// 2025-05-01T12:00:00Z.
 pub(super) const NOON: i64 = 1_746_100_800;
@@ -14,16 +15,36 @@ pub(super) const NOON: i64 = 1_746_100_800;
 pub(super) const NOW: i64 = NOON + 30 * DAY + 899;
 const DAY: i64 = 24 * 60 * 60;
 
-const JSON: Dated = Dated::Events(Format::Json);
-const NDJSON: Dated = Dated::Events(Format::Ndjson);
+pub(super) const NOW_MS: u64 = 1_000 * NOW as u64;
 
-pub(super) fn read(dated: Dated, body: &str) -> Result<Items, ParseError> {
-    parse_dated(dated, NOW, body.as_bytes(), 1_000, Invalid::RefusesAll)
+pub(super) fn of_events(encoding: Encoding) -> BodySpec {
+    BodySpec::new(PostKind::Events, encoding, 1_000)
 }
 
-pub(super) fn read_partly(dated: Dated, body: &str) -> Items {
+pub(super) fn of_dated_items() -> BodySpec {
+    BodySpec {
+        dates_items: true,
+        ..BodySpec::new(PostKind::Items, JSON, 1_000)
+    }
+}
+
+pub(super) fn read_as(spec: &BodySpec, body: &str) -> Result<Items, ParseError> {
+    parse(spec, body.as_bytes(), NOW_MS, Invalid::RefusesAll.into())
+}
+
+pub(super) fn read(encoding: Encoding, body: &str) -> Result<Items, ParseError> {
+    read_as(&of_events(encoding), body)
+}
+
+pub(super) fn read_partly(encoding: Encoding, body: &str) -> Items {
     let invalid = Invalid::IsLeftOut(&mut |_| true);
-    parse_dated(dated, NOW, body.as_bytes(), 1_000, invalid).expect("JSON")
+    parse(
+        &of_events(encoding),
+        body.as_bytes(),
+        NOW_MS,
+        invalid.into(),
+    )
+    .expect("JSON")
 }
 
 /// The naive model: a group for each event of tenant, id and time, left to `GroupedItems` to join.
@@ -163,7 +184,7 @@ fn dated_items_always_get_the_current_time() {
     let body = r#"[{"id":1,"tenant":"b","time":1746100800},{"id":2,"tenant":"a","value":3},
         {"id":3,"tenant":"b","time":"yesterday","specversion":"1.0"}]"#;
     let expected = events(&[("b", "1", NOW), ("a", "2", NOW), ("b", "3", NOW)]);
-    assert_eq!(read(Dated::Items(Format::Json), body), Ok(expected));
+    assert_eq!(read_as(&of_dated_items(), body), Ok(expected));
 }
 
 /// Tenant, id and time. One name is the beginning of another, and one is too long to be inline.

@@ -5,11 +5,10 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use crate::found::Body;
 use crate::ignored::{Ignored, Sign, Suspect, Suspects};
 use crate::json::Field;
 use crate::{
-    ERASED, Findings, INVALID_ITEMS_MAX, Invalid, ItemError, Layout, ParseError, Reason, Rules,
+    ERASED, FieldNames, Findings, INVALID_ITEMS_MAX, Invalid, ItemError, ParseError, Reason, Rules,
 };
 use headcount_calendar::looks_like_ticks;
 use headcount_model::{CheckedTenant, ErasedTenants, NameError, TenantName};
@@ -85,10 +84,11 @@ pub(crate) struct Faults<'r> {
     invalid: Invalid<'r>,
     erased: Option<&'r ErasedTenants>,
     forbidden: Option<&'r BTreeSet<TenantName>>,
-    voids_readings: bool,
+    /// Whether the items are voids of readings, which may be whole readings from an export.
+    pub(crate) voids_readings: bool,
     lack_room: bool,
     /// The custom field paths, by which errors name the fields.
-    pub(crate) layout: Option<Box<Layout>>,
+    pub(crate) names: Option<Box<FieldNames>>,
     findings: Option<&'r mut Findings>,
     /// Why the current item is invalid.
     reason: Option<Reason>,
@@ -109,6 +109,7 @@ pub(crate) enum When<'a> {
 }
 
 impl<'r> Faults<'r> {
+    #[inline]
     pub(crate) fn new(rules: Rules<'r>) -> Self {
         let mut faults = Self {
             errors: Vec::new(),
@@ -117,9 +118,9 @@ impl<'r> Faults<'r> {
             invalid: rules.invalid,
             erased: rules.erased,
             forbidden: rules.forbidden,
-            voids_readings: rules.voids_readings,
+            voids_readings: false,
             lack_room: false,
-            layout: None,
+            names: None,
             findings: rules.findings,
             reason: None,
             next_code: ItemError::INVALID,
@@ -216,10 +217,7 @@ impl<'r> Faults<'r> {
     #[cold]
     pub(crate) fn of_field(&mut self, place: ItemLocation, name: &str, why: &dyn Display) {
         self.because(Reason::of_field(name));
-        let path = self
-            .layout
-            .as_ref()
-            .map_or(name, |layout| layout.path(name));
+        let path = self.names.as_ref().map_or(name, |names| names.path(name));
         let path = path.to_owned();
         self.of_path(place, &Vec::from_iter(path.split('.')), why);
     }
@@ -292,7 +290,7 @@ impl<'r> Faults<'r> {
         suspects: &'s Suspects<'_>,
     ) -> Option<(Reason, &'s str, &'static str)> {
         // With `id_field`, the sender has chosen what to count in these records.
-        let names_id = (self.layout.as_ref()).is_some_and(|layout| layout.id_field.is_some());
+        let names_id = (self.names.as_ref()).is_some_and(|names| names.id_field.is_some());
         if suspects.has_values && !names_id && !self.voids_readings {
             return Some((Reason::VALUE, "values", NOT_A_READING));
         }
@@ -374,9 +372,12 @@ impl<'r> Faults<'r> {
         !self.errors.is_empty() && !self.lack_room
     }
 
-    /// Adds to the errors of missing fields what `body` has instead.
-    pub(crate) fn explain(&mut self, body: &Body<'_>) {
-        body.explain(&mut self.errors, &mut |bytes| match &mut self.invalid {
+    /// Lets `extend` add to the errors. It must ask its second argument for room for the bytes.
+    pub(crate) fn extend_errors(
+        &mut self,
+        extend: impl FnOnce(&mut [ItemError], &mut dyn FnMut(usize) -> bool),
+    ) {
+        extend(&mut self.errors, &mut |bytes| match &mut self.invalid {
             Invalid::RefusesAll => true,
             Invalid::IsLeftOut(room) => room(2 * bytes),
         });

@@ -100,7 +100,6 @@ pub struct Finding {
 
 impl Finding {
     /// The total number of items.
-    #[must_use]
     pub fn items(&self) -> u64 {
         self.others + self.tenants.values().map(|(items, _)| items).sum::<u64>()
     }
@@ -137,7 +136,6 @@ impl ByReason {
     }
 
     /// Whether nothing was found.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -180,7 +178,6 @@ pub struct Findings {
 
 impl Findings {
     /// One warning for each reason in `doubtful`.
-    #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let sentence = |(reason, finding): (Reason, &Finding)| {
             let field = finding.field.as_deref().unwrap_or("time");

@@ -10,7 +10,7 @@ use crate::faults::pointer_to;
 use crate::json::{Written, each_element, each_member};
 use crate::options::Format;
 use crate::outcome::INVALID_ITEMS_MAX;
-use crate::path::Search;
+use crate::path::{Search, look_all};
 
 /// The most fields that an error lists.
 const LISTED_FIELDS_MAX: usize = 8;
@@ -89,7 +89,7 @@ impl Body<'_> {
         let mut search = Search::new(path, None);
         let mut survey = Survey::default();
         each_member(object, |name, json| {
-            search.look(&name, json);
+            look_all([&mut search], &name, json);
             survey.add(&name, json, path, self.required);
         });
         if search.found != Written::Missing || !survey.has_unknown {
@@ -187,10 +187,9 @@ fn shown(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::{
-        Dated, Format, Invalid, ParseError, ReadingRules, parse, parse_dated, parse_json,
-        parse_readings,
-    };
+    use crate::tests::{JSON, parse_items, parse_json};
+    use crate::{BodySpec, Format, Invalid, ParseError, parse};
+    use headcount_model::PostKind;
 
     fn details(parsed: Result<crate::Items, ParseError>) -> Vec<String> {
         let errors = match parsed {
@@ -202,13 +201,6 @@ mod tests {
 
     #[test]
     fn a_missing_field_is_explained_in_items_events_and_readings() {
-        let (layout, mapping) = Default::default();
-        let reading = ReadingRules {
-            layout: &layout,
-            mapping: &mapping,
-            now_ms: 0,
-        };
-        let dated = Dated::Events(Format::Json);
         for (body, found, advice) in [
             (
                 r#"{"0":{"id":1},"2":{"id":3}}"#,
@@ -241,12 +233,9 @@ mod tests {
                 "such objects",
             ),
         ] {
-            let (body, rules) = (body.as_bytes(), Invalid::RefusesAll.into());
-            for parsed in [
-                parse_json(body, 9),
-                parse_dated(dated, 0, body, 9, Invalid::RefusesAll),
-                parse_readings(reading, dated, body, 9, rules),
-            ] {
+            for kind in [PostKind::Items, PostKind::Events, PostKind::Readings] {
+                let spec = BodySpec::new(kind, JSON, 9);
+                let parsed = parse(&spec, body.as_bytes(), 0, Invalid::RefusesAll.into());
                 let first = &details(parsed)[0];
                 let start = format!("id is missing. Found an object with {found}");
                 assert!(
@@ -277,7 +266,7 @@ mod tests {
             (Format::Json, array),
             (Format::Ndjson, items.join("\r\n\n")),
         ] {
-            let parsed = parse(
+            let parsed = parse_items(
                 format,
                 body.as_bytes(),
                 99,

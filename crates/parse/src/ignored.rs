@@ -4,6 +4,7 @@
 //! by a field that they find.
 
 use std::borrow::Cow;
+use std::cell::LazyCell;
 use std::ops::Range;
 
 use crate::json::{Field, each_member, field_of_json};
@@ -138,16 +139,20 @@ impl<'a> Ignored<'a> {
             }
             is_amount(name, &text).then_some((false, Sign::Word))
         };
-        let nested_sign = |inner: &str| match (time_sign(&name), time_sign(inner)) {
-            // Such as `timestamp.seconds` and `meta.ts`, but not `user.created_at`.
-            (Sign::Words | Sign::Name, _) | (_, Sign::Name) => Sign::Words,
-            (_, inner) if is_among(&name, &ENVELOPES) => inner,
-            (_, inner) => inner.min(Sign::Word),
-        };
-        each_member(json, |inner, json| {
-            let kind = kind(&inner, json, &nested_sign);
-            self.keep(kind, || format!("{name}.{inner}").into());
-        });
+        if json.starts_with('{') {
+            // Computed once, because a long name may have many children.
+            let outer_sign = LazyCell::new(|| time_sign(&name));
+            let nested_sign = |inner: &str| match (*outer_sign, time_sign(inner)) {
+                // Such as `timestamp.seconds` and `meta.ts`, but not `user.created_at`.
+                (Sign::Words | Sign::Name, _) | (_, Sign::Name) => Sign::Words,
+                (_, inner) if is_among(&name, &ENVELOPES) => inner,
+                (_, inner) => inner.min(Sign::Word),
+            };
+            each_member(json, |inner, json| {
+                let kind = kind(&inner, json, &nested_sign);
+                self.keep(kind, || format!("{name}.{inner}").into());
+            });
+        }
         self.keep(kind(&name, json, &time_sign), || name);
     }
 

@@ -5,7 +5,7 @@
 use serde::de::MapAccess;
 use serde_json::value::RawValue;
 
-use crate::collector::Shape;
+use crate::collector::ElementParser;
 use crate::faults::{Faults, ItemLocation, When};
 use crate::ignored::Ignored;
 use crate::json::{Field, FieldName, field, next_name};
@@ -14,7 +14,7 @@ use crate::plain::Scanner;
 use headcount_model::{CheckedTenant, Grouper, Quarter, check_item_id};
 
 /// Parses items, and collects them by tenant.
-pub(crate) struct ItemShape {
+pub(crate) struct ItemParser {
     items: Grouper,
     /// The quarter-hour of all items, if they are dated.
     quarter: Option<Quarter>,
@@ -67,14 +67,14 @@ pub(crate) fn checked_id<'f>(
     faults.field(place, "id", id, |id| check_item_id(id).map(|()| id))
 }
 
-impl ItemShape {
+impl ItemParser {
     pub(crate) fn new(quarter: Option<Quarter>) -> Self {
         let items = Grouper::default();
         Self { items, quarter }
     }
 }
 
-impl Shape for ItemShape {
+impl ElementParser for ItemParser {
     type Fields<'a> = ItemFields<'a>;
 
     const EXPECTED: &'static str = "an object with the fields id and tenant";

@@ -8,7 +8,7 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::plain::Plain;
+use crate::plain::{Plain, plain_text};
 
 /// An id or a tenant, before it is validated.
 #[derive(Default)]
@@ -61,7 +61,7 @@ pub enum Written<'a> {
     Once(&'a str),
 }
 
-/// The name of a field, among those of a shape.
+/// The name of a field, among those of an element.
 pub(crate) trait FieldName: Sized {
     /// Tells which field has this name; `None` for one that is ignored.
     fn of(name: &str) -> Option<Self>;
@@ -177,8 +177,7 @@ pub(crate) fn field(value: &RawValue) -> Field<'_> {
 pub(crate) fn field_of_json(text: &str) -> Field<'_> {
     let found = match text.as_bytes().first() {
         Some(b'"') => {
-            let inner = text.get(1..text.len() - 1).unwrap_or_default();
-            if !inner.bytes().any(|byte| byte == b'\\') {
+            if let Some(inner) = plain_text(text) {
                 return Field::Text(Cow::Borrowed(inner));
             }
             // The value is JSON, so half of a surrogate pair is the only possible error.

@@ -1,4 +1,4 @@
-//! The shape of arbitrary JSON objects, whose fields the URL of the post names.
+//! Parses arbitrary JSON objects, whose fields the URL of the post names.
 //!
 //! Invariant: a field that is named must be there; the clock and `tenant=` never stand in for it.
 //! Values mean what they mean under the usual names.
@@ -6,21 +6,25 @@
 use serde::de::MapAccess;
 use serde_json::value::RawValue;
 
-use crate::collector::Shape;
-use crate::event::{Clock, OTHER_TYPE};
+use crate::clock::Clock;
+use crate::collector::ElementParser;
+use crate::event::OTHER_TYPE;
 use crate::faults::{Faults, ItemLocation, MISSING, When};
 use crate::ignored::Ignored;
 use crate::item::checked_id;
 use crate::json::{Field, Written, next_name};
-use crate::options::{Layout, Timing};
+use crate::options::{BodySpec, FieldNames};
 use crate::outcome::Items;
-use crate::path::Search;
-use headcount_model::{CheckedTenant, Grouper, Quarter};
+use crate::path::{Search, look_all};
+use headcount_model::{CheckedTenant, Grouper, PostKind, Quarter};
 
-/// Reads items by a [`Layout`], and keeps them.
-pub(crate) struct NamedShape<'l> {
-    layout: &'l Layout,
-    timing: Timing,
+/// Reads items by their [`FieldNames`], and keeps them.
+pub(crate) struct NamedParser<'l> {
+    names: &'l FieldNames,
+    /// Reads the times of events; `None` for items.
+    clock: Option<Clock<'l>>,
+    /// The quarter-hour of all items, if they are dated.
+    quarter: Option<Quarter>,
     items: Grouper,
 }
 
@@ -32,54 +36,47 @@ pub(crate) struct NamedFields<'a> {
     ignored: Ignored<'a>,
 }
 
-impl<'l> NamedShape<'l> {
-    pub(crate) fn new(layout: &'l Layout, timing: Timing) -> Self {
+impl<'l> NamedParser<'l> {
+    pub(crate) fn new(names: &'l FieldNames, spec: &BodySpec, now: i64) -> Self {
+        let zone = names.zone.as_ref();
         Self {
-            layout,
-            timing,
+            names,
+            clock: (spec.kind == PostKind::Events).then_some(Clock { now, zone }),
+            quarter: spec.quarter_of_all(now),
             items: Grouper::default(),
-        }
-    }
-
-    /// What reads the times of events; `None` for items.
-    fn clock(&self) -> Option<Clock<'l>> {
-        let zone = self.layout.zone.as_ref();
-        match self.timing {
-            Timing::Own(now) => Some(Clock { now, zone }),
-            Timing::Undated | Timing::Now(_) => None,
         }
     }
 }
 
-/// The tenant of an item, or else that of the layout.
-pub(crate) fn tenant_of<'f>(layout: &'f Layout, field: &'f Field<'_>) -> Option<&'f str> {
-    match (field, &layout.tenant_field) {
+/// The tenant of an item, or else the one that the URL names.
+pub(crate) fn tenant_of<'f>(names: &'f FieldNames, field: &'f Field<'_>) -> Option<&'f str> {
+    match (field, &names.tenant_field) {
         (Field::Text(text), _) => Some(text),
         (Field::Missing | Field::Other("null"), None) => {
-            layout.tenant.as_ref().map(|tenant| tenant.as_str())
+            names.tenant.as_ref().map(|tenant| tenant.as_str())
         }
         _ => None,
     }
 }
 
 pub(crate) fn checked_tenant<'f>(
-    layout: &'f Layout,
+    names: &'f FieldNames,
     field: &'f Field<'_>,
     place: ItemLocation,
     faults: &mut Faults<'_>,
 ) -> Option<CheckedTenant<'f>> {
-    let tenant = match tenant_of(layout, field) {
+    let tenant = match tenant_of(names, field) {
         Some(name) => faults.checked(place, "tenant", CheckedTenant::new(name)),
         None => faults.field(place, "tenant", field, CheckedTenant::new),
     }?;
-    if (layout.tenant.as_ref()).is_some_and(|expected| expected.as_str() != tenant.as_str()) {
+    if (names.tenant.as_ref()).is_some_and(|expected| expected.as_str() != tenant.as_str()) {
         faults.of_field(place, "tenant", &"is not the tenant that the URL names");
         return None;
     }
     faults.unless_barred(place, "tenant", tenant)
 }
 
-impl Shape for NamedShape<'_> {
+impl ElementParser for NamedParser<'_> {
     type Fields<'a> = NamedFields<'a>;
 
     const EXPECTED: &'static str = "an object";
@@ -89,15 +86,15 @@ impl Shape for NamedShape<'_> {
         mut object: A,
     ) -> Result<NamedFields<'de>, A::Error> {
         let [mut id, mut tenant] =
-            ["id", "tenant"].map(|field| Search::new(self.layout.path(field), None));
-        let mut time = Search::new(self.layout.path("time"), self.clock());
-        let has_times = self.clock().is_some();
+            ["id", "tenant"].map(|field| Search::new(self.names.path(field), None));
+        let mut time = Search::new(self.names.path("time"), self.clock);
+        let has_times = self.clock.is_some();
         let (mut ignored, mut has_specversion) = (Ignored::default(), false);
         while let Some(name) = next_name::<A, UNPAIRED>(&mut object)? {
             let json = object.next_value::<&RawValue>()?.get();
             has_specversion |= name == "specversion";
-            let is_time = has_times && time.look(&name, json);
-            if !(id.look(&name, json) | tenant.look(&name, json) | is_time) {
+            let time = has_times.then_some(&mut time);
+            if !look_all([&mut id, &mut tenant].into_iter().chain(time), &name, json) {
                 ignored.note_of_log(name, json);
             }
         }
@@ -111,25 +108,25 @@ impl Shape for NamedShape<'_> {
     }
 
     fn take(&mut self, fields: &NamedFields<'_>, place: ItemLocation, faults: &mut Faults<'_>) {
-        let (layout, clock) = (self.layout, self.clock());
+        let (names, clock) = (self.names, self.clock);
         // Its `id` alone would count beside its `source` and `id`.
-        if fields.has_specversion && clock.is_some() && layout.id_field.is_none() {
+        if fields.has_specversion && clock.is_some() && names.id_field.is_none() {
             return faults.of_field(place, "specversion", &OTHER_TYPE);
         }
         let id = checked_id(&fields.id, place, faults);
-        let tenant = checked_tenant(layout, &fields.tenant, place, faults);
-        let quarter = match (clock, self.timing, fields.time) {
-            (Some(_), _, Written::Missing) if layout.time_field.is_some() => {
+        let tenant = checked_tenant(names, &fields.tenant, place, faults);
+        let (quarter, when) = match (clock, fields.time) {
+            (Some(_), Written::Missing) if names.time_field.is_some() => {
                 return faults.of_field(place, "time", &MISSING);
             }
-            (Some(clock), _, time) => clock.quarter(time, place, faults).map(Some),
-            (None, Timing::Now(now), _) => Some(Some(Quarter::nearest(now))),
-            (None, ..) => Some(None),
-        };
-        let when = match (clock, self.timing) {
-            (Some(clock), _) => clock.when(fields.time),
-            (None, Timing::Undated) => When::Never,
-            (None, _) => When::Now,
+            (Some(clock), time) => (
+                clock.quarter(time, place, faults).map(Some),
+                clock.when(time),
+            ),
+            (None, _) => (
+                Some(self.quarter),
+                self.quarter.map_or(When::Never, |_| When::Now),
+            ),
         };
         if let (Some(id), Some(tenant), Some(quarter)) = (id, tenant, quarter)
             && faults.is_as_meant(place, tenant, when, &fields.ignored)
@@ -140,11 +137,15 @@ impl Shape for NamedShape<'_> {
     }
 
     fn tenant<'f>(&'f self, fields: &'f NamedFields<'_>) -> Option<&'f str> {
-        tenant_of(self.layout, &fields.tenant)
+        tenant_of(self.names, &fields.tenant)
     }
 
     fn required(&self) -> Vec<&str> {
-        self.layout.required()
+        self.names.required()
+    }
+
+    fn is_full(&self) -> bool {
+        self.items.is_full()
     }
 
     fn clear(&mut self) {

@@ -4,8 +4,8 @@
 
 use proptest::prelude::*;
 
-use super::tests::{expect, invalid, items};
-use super::*;
+use super::tests::{expect, invalid, items, parse_json, parse_ndjson};
+use crate::ParseError;
 
 #[test]
 fn numbers_that_may_be_rounded_are_refused_with_a_remedy() {

@@ -10,7 +10,7 @@ use headcount_model::GroupedItems;
 use headcount_model::plural::counted;
 
 /// Maximum number of invalid items that the error of a rejected body names.
-pub const INVALID_ITEMS_MAX: usize = 100;
+pub(crate) const INVALID_ITEMS_MAX: usize = 100;
 
 /// The error for an erased tenant. The message follows the field's name.
 pub const ERASED: &str = "is erased, and takes no items, events or voids; use a new name, or \
@@ -34,11 +34,11 @@ pub struct ItemError {
 
 impl ItemError {
     /// The code of a time that is too far ahead of the service's clock.
-    pub const TIME_AHEAD: &str = "time-ahead";
+    pub(crate) const TIME_AHEAD: &str = "time-ahead";
     /// The code of an item whose tenant is erased.
     pub const TENANT_ERASED: &str = "tenant-erased";
     /// The code of an item whose tenant the API key is not for.
-    pub const TENANT_FORBIDDEN: &str = "tenant-forbidden";
+    pub(crate) const TENANT_FORBIDDEN: &str = "tenant-forbidden";
     /// The code of any other error.
     pub const INVALID: &str = "invalid";
 }
@@ -54,7 +54,7 @@ pub enum ParseError {
         /// What is wrong, and where.
         detail: String,
     },
-    /// Some items are invalid: the errors of the first [`INVALID_ITEMS_MAX`] invalid items.
+    /// Some items are invalid: the errors of the first `INVALID_ITEMS_MAX` invalid items.
     #[error("the items have {}", counted(.0.len(), "error"))]
     Invalid(Vec<ItemError>),
     /// There are more items than allowed.

@@ -3,7 +3,9 @@
 //! Invariant: the order of the fields does not matter. The match inside the fewest objects wins, so
 //! a name with dots wins over nested objects. Two equally good matches are a repeated field.
 
-use crate::event::Clock;
+use smallvec::SmallVec;
+
+use crate::clock::Clock;
 use crate::json::{Field, Written, each_member, field_of_json};
 
 /// Whether the name of a field is another spelling of a part of a path.
@@ -19,13 +21,63 @@ pub fn value_at<'n, 'a>(
     let mut search = Search::new(path, None);
     // No match is better than the path as one name, which is also the usual case.
     for (_, json) in members.clone().filter(|(name, _)| *name == path.as_bytes()) {
-        search.follow("", Rank::BEST, json);
+        search.keep(Rank::BEST, json);
     }
     if search.rank.is_none() {
         search.is_alike = Some(is_alike);
-        members.for_each(|(name, json)| search.look_for(path, Rank::BEST, name, json));
+        members.for_each(|(name, json)| look_on([search.start()], name, json));
     }
     search.found
+}
+
+/// Shows a field of an object to all its searches. Returns whether it is a wanted one.
+///
+/// The searches enter a nested object together. So a byte is read once for each level of the
+/// deepest path, however many paths there are.
+#[inline]
+pub(crate) fn look_all<'s, 'l: 's, 'a: 's>(
+    searches: impl IntoIterator<Item = &'s mut Search<'l, 'a>>,
+    name: &str,
+    json: &'a str,
+) -> bool {
+    let mut is_wanted = false;
+    let cursors = searches.into_iter().map(|search| {
+        is_wanted |= name == search.path;
+        search.start()
+    });
+    look_on(cursors, name.as_bytes(), json);
+    is_wanted
+}
+
+/// Shows a field to the searches that have reached its object.
+#[inline]
+fn look_on<'s, 'l: 's, 'a: 's>(
+    cursors: impl IntoIterator<Item = Cursor<'s, 'l, 'a>>,
+    name: &[u8],
+    json: &'a str,
+) {
+    let mut entering = SmallVec::<_, 4>::new();
+    for cursor in cursors {
+        if let Some(inner) = cursor.advance(name, json) {
+            entering.push(inner);
+        }
+    }
+    if !entering.is_empty() {
+        enter(&mut entering, json);
+    }
+}
+
+fn enter<'a>(cursors: &mut [Cursor<'_, '_, 'a>], object: &'a str) {
+    #[cfg(test)]
+    tests::ENTERED.set(tests::ENTERED.get() + 1);
+    each_member(object, |name, json| {
+        let copies = cursors.iter_mut().map(|cursor| Cursor {
+            search: &mut *cursor.search,
+            rest: cursor.rest,
+            rank: cursor.rank,
+        });
+        look_on(copies, name.as_bytes(), json);
+    });
 }
 
 /// The quality of a match; the least wins.
@@ -66,36 +118,17 @@ impl<'l, 'a> Search<'l, 'a> {
         }
     }
 
-    /// Looks at a field of the object. Returns whether it is the wanted one.
-    pub(crate) fn look(&mut self, name: &str, json: &'a str) -> bool {
-        self.look_for(self.path, Rank::BEST, name.as_bytes(), json);
-        name == self.path
-    }
-
-    #[inline]
-    fn look_for(&mut self, path: &str, rank: Rank, name: &[u8], json: &'a str) {
-        if let Some([] | [b'.', ..]) = path.as_bytes().strip_prefix(name) {
-            self.follow(&path[name.len()..], rank, json);
-        } else if let Some(is_alike) = self.is_alike {
-            let mut ends = path
-                .match_indices('.')
-                .map(|(at, _)| at)
-                .chain([path.len()]);
-            if let Some(end) = ends.find(|end| is_alike(name, &path[..*end])) {
-                let inexact = rank.inexact + 1;
-                self.follow(&path[end..], Rank { inexact, ..rank }, json);
-            }
+    fn start(&mut self) -> Cursor<'_, 'l, 'a> {
+        Cursor {
+            rest: self.path,
+            rank: Rank::BEST,
+            search: self,
         }
     }
 
-    /// Continues in the value of a field whose name matches the path before `rest`.
-    fn follow(&mut self, rest: &str, rank: Rank, json: &'a str) {
-        if let Some(inner) = rest.strip_prefix('.') {
-            let depth = rank.depth + 1;
-            each_member(json, |name, json| {
-                self.look_for(inner, Rank { depth, ..rank }, name.as_bytes(), json);
-            });
-        } else if self.rank.is_none_or(|best| rank < best) {
+    /// Records a match of the whole path.
+    fn keep(&mut self, rank: Rank, json: &'a str) {
+        if self.rank.is_none_or(|best| rank < best) {
             (self.found, self.rank) = (Written::Once(json), Some(rank));
         } else if self.rank == Some(rank) {
             match self.clock {
@@ -114,9 +147,80 @@ impl<'l, 'a> Search<'l, 'a> {
     }
 }
 
+/// A search that has reached an object.
+struct Cursor<'s, 'l, 'a> {
+    search: &'s mut Search<'l, 'a>,
+    /// The part of the path that the object must have.
+    rest: &'l str,
+    /// The rank of the part before `rest`.
+    rank: Rank,
+}
+
+impl<'a> Cursor<'_, '_, 'a> {
+    /// Looks at a field of the object. Returns the cursor for its value, if the path leads into it.
+    #[inline]
+    fn advance(mut self, name: &[u8], json: &'a str) -> Option<Self> {
+        let path = self.rest;
+        let end = if let Some([] | [b'.', ..]) = path.as_bytes().strip_prefix(name) {
+            name.len()
+        } else {
+            let is_alike = self.search.is_alike?;
+            self.rank.inexact += 1;
+            let dots = path.match_indices('.').map(|(at, _)| at);
+            (dots.chain([path.len()])).find(|end| is_alike(name, &path[..*end]))?
+        };
+        let Some(rest) = path[end..].strip_prefix('.') else {
+            self.search.keep(self.rank, json);
+            return None;
+        };
+        self.rank.depth += 1;
+        Some(Self { rest, ..self })
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
+    use crate::tests::JSON;
+    use crate::{BodySpec, Invalid, Mapping, parse};
+    use headcount_model::PostKind;
+
+    thread_local! {
+        /// The number of nested objects that searches have read.
+        pub(super) static ENTERED: Cell<usize> = const { Cell::new(0) };
+    }
+
+    #[test]
+    fn all_paths_of_a_reading_share_one_pass_over_each_nested_object() {
+        const DEPTH: usize = 60;
+        let named = |name: &str| (name.to_owned(), "a.".repeat(DEPTH) + name);
+        let mapping = Mapping {
+            values: vec![named("x"), named("y")],
+            dimensions: Some(vec![named("z")]),
+            revision_field: None,
+        };
+        let spec = BodySpec {
+            mapping: Some(Box::new(mapping)),
+            ..BodySpec::new(PostKind::Readings, JSON, 1)
+        };
+        let (open, close) = (r#""a":{"#.repeat(DEPTH), "}".repeat(DEPTH));
+        let body = format!(r#"{{"tenant":"t","id":1,{open}"x":1,"y":2,"z":"u"{close}}}"#);
+        let usual = r#"{"tenant":"t","id":1,"values":{"x":1,"y":2},"dimensions":{"z":"u"}}"#;
+        let read = |spec: &BodySpec, body: &str| {
+            parse(
+                spec,
+                body.as_bytes(),
+                1_750_000_000_000,
+                Invalid::RefusesAll.into(),
+            )
+        };
+        let expected = read(&BodySpec::new(PostKind::Readings, JSON, 1), usual).expect("valid");
+        ENTERED.set(0);
+        assert_eq!(read(&spec, &body), Ok(expected));
+        assert_eq!(ENTERED.get(), DEPTH);
+    }
 
     /// The value at `a.b.c`, which must be the same for the fields in reverse order.
     fn found(object: &str) -> &str {

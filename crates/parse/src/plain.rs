@@ -4,6 +4,11 @@
 //! Invariant: the scanner accepts only valid JSON, and finds the same fields as [`crate::seeds`].
 //! It reports no errors: any other input falls back to that module.
 
+use std::ops::Range;
+
+/// The name and the JSON of a field whose value is a number, or a string without escapes.
+pub(crate) type Member<'a> = (&'a str, &'a str);
+
 /// A position in a text.
 pub(crate) struct Scanner<'a> {
     text: &'a str,
@@ -36,30 +41,34 @@ impl<'a> Scanner<'a> {
         Self { text, at: 0 }
     }
 
-    /// Reads an object whose fields may be flat objects. Passes each name with its raw value
-    /// to `take`, and gives up if that returns `None`.
+    /// Reads an object whose fields may be flat objects, and appends the members of those to
+    /// `nested`. Passes each name with its raw value and its range of `nested` to `take`. Gives up
+    /// if that returns `None`, or if `nested` would have to grow.
     #[inline]
     pub(crate) fn nested_object(
         &mut self,
-        take: impl FnMut(&'a str, &'a str) -> Option<()>,
+        nested: &mut Vec<Member<'a>>,
+        mut take: impl FnMut(&'a str, &'a str, Range<usize>) -> Option<()>,
     ) -> Option<()> {
         let value = |scanner: &mut Self| {
             if !scanner.skip(b'{') {
-                return scanner.scalar();
+                return Some((scanner.scalar()?, 0..0));
             }
             scanner.at -= 1;
-            let begin = scanner.at;
-            scanner.members(Self::scalar, |_, _| Some(()))?;
-            scanner.text.get(begin..scanner.at)
+            let (begin, first) = (scanner.at, nested.len());
+            scanner.members(Self::scalar, |name, json| {
+                (nested.len() < nested.capacity()).then(|| nested.push((name, json)))
+            })?;
+            Some((scanner.text.get(begin..scanner.at)?, first..nested.len()))
         };
-        self.members(value, take)
+        self.members(value, |name, (json, members)| take(name, json, members))
     }
 
-    #[inline]
-    fn members(
+    #[inline(always)]
+    fn members<V>(
         &mut self,
-        value: impl Fn(&mut Self) -> Option<&'a str>,
-        mut take: impl FnMut(&'a str, &'a str) -> Option<()>,
+        mut value: impl FnMut(&mut Self) -> Option<V>,
+        mut take: impl FnMut(&'a str, V) -> Option<()>,
     ) -> Option<()> {
         self.skip(b'{').then_some(())?;
         if self.skip(b'}') {
@@ -79,11 +88,16 @@ impl<'a> Scanner<'a> {
     }
 
     /// Scans a string, or a number with neither sign nor exponent. Returns its source text.
-    #[inline]
+    #[inline(always)]
     fn scalar(&mut self) -> Option<&'a str> {
-        let Plain { json, text } = self.value()?;
+        if self.skip(b'"') {
+            let begin = self.at - 1;
+            self.skip_string()?;
+            return self.text.get(begin..self.at);
+        }
+        let json = self.value()?.json;
         let rest = self.text.as_bytes().get(self.at..)?;
-        let Some(fraction) = rest.strip_prefix(b".").filter(|_| json.len() == text.len()) else {
+        let Some(fraction) = rest.strip_prefix(b".") else {
             return Some(json);
         };
         let (begin, digits) = (
@@ -129,13 +143,19 @@ impl<'a> Scanner<'a> {
     }
 
     /// Reads a string after its opening quote.
-    #[inline]
+    #[inline(always)]
     fn rest_of_string(&mut self) -> Option<&'a str> {
-        let (begin, bytes) = (self.at, self.text.as_bytes());
-        let end = begin + plain_bytes(bytes.get(begin..)?);
-        (bytes.get(end) == Some(&b'"')).then_some(())?;
-        self.at = end + 1;
-        self.text.get(begin..end)
+        let begin = self.at;
+        self.skip_string()?;
+        self.text.get(begin..self.at - 1)
+    }
+
+    /// Skips a string after its opening quote.
+    #[inline(always)]
+    fn skip_string(&mut self) -> Option<()> {
+        let bytes = self.text.as_bytes();
+        let end = self.at + plain_bytes(bytes.get(self.at..)?);
+        (bytes.get(end) == Some(&b'"')).then(|| self.at = end + 1)
     }
 
     /// Skips whitespace, and then `wanted` if it is next.
@@ -158,6 +178,14 @@ impl<'a> Scanner<'a> {
     }
 }
 
+/// The text of the valid JSON `json`, if that is a string without escapes.
+#[inline]
+pub(crate) fn plain_text(json: &str) -> Option<&str> {
+    let rest = json.strip_prefix('"')?;
+    let bytes = plain_bytes(rest.as_bytes());
+    rest.get(..bytes).filter(|_| bytes + 1 == rest.len())
+}
+
 /// RFC 8259, section 2.
 #[inline]
 fn is_whitespace(byte: u8) -> bool {
@@ -165,7 +193,7 @@ fn is_whitespace(byte: u8) -> bool {
 }
 
 /// The number of bytes before the first quote, backslash or control character.
-#[inline]
+#[inline(always)]
 fn plain_bytes(bytes: &[u8]) -> usize {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     let (words, rest) = bytes.as_chunks();

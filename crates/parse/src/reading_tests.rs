@@ -2,6 +2,7 @@
 //!
 //! Invariant: a test states the whole version that it expects.
 
+use super::tests::{JSON, NDJSON};
 use super::*;
 use headcount_model::ItemHash;
 
@@ -15,19 +16,12 @@ fn paths(named: &[(&str, &str)]) -> Vec<(String, String)> {
     )
 }
 
-fn parsed(mapping: &Mapping, dated: Dated, body: &str) -> Result<Items, ParseError> {
-    let rules = ReadingRules {
-        layout: &Layout::default(),
-        mapping,
-        now_ms: NOW_MS,
+fn parsed(mapping: &Mapping, encoding: Encoding, body: &str) -> Result<Items, ParseError> {
+    let spec = BodySpec {
+        mapping: Some(Box::new(mapping.clone())),
+        ..BodySpec::new(PostKind::Readings, encoding, 100_000)
     };
-    parse_readings(
-        rules,
-        dated,
-        body.as_bytes(),
-        100_000,
-        Invalid::RefusesAll.into(),
-    )
+    parse(&spec, body.as_bytes(), NOW_MS, Invalid::RefusesAll.into())
 }
 
 /// The text of the only version, or the pointer and the detail of the first error.
@@ -46,11 +40,7 @@ fn shown(parsed: Result<Items, ParseError>) -> String {
 
 fn own(fields: &str) -> String {
     let body = format!(r#"{{"tenant":"t","id":1,{fields}}}"#);
-    shown(parsed(
-        &Mapping::default(),
-        Dated::Events(Format::Json),
-        &body,
-    ))
+    shown(parsed(&Mapping::default(), JSON, &body))
 }
 
 #[test]
@@ -205,22 +195,23 @@ fn a_cloud_event_is_the_same_reading_in_every_mode() {
         .map(|(name, text)| format!(r#""{name}":"{text}","#))
         .concat();
     let event = format!(r#"{{{members}"value":1,"data":{data}}}"#);
-    let items = parsed(&mapping, Dated::CloudEvent, &event).expect("valid");
+    let items = parsed(&mapping, Encoding::CloudEvent, &event).expect("valid");
     assert_eq!(items.tenants[0].hashes[..], [ItemHash::of_id("api 1")]);
     assert_eq!(
         shown(Ok(items.clone())),
         "tokens/tier,type/\u{1}2\u{4}chat/3,1746100800500,8"
     );
     assert_eq!(
-        parsed(&mapping, Dated::CloudEventBatch, &format!("[{event}]")),
+        parsed(&mapping, Encoding::CloudEventBatch, &format!("[{event}]")),
         Ok(items.clone())
     );
-    let headers = attributes.map(|(name, text)| (format!("ce-{name}"), text.as_bytes().to_vec()));
+    let headers = attributes.map(|(name, text)| (format!("ce-{name}"), text.as_bytes()));
     let binary = |body: &str| {
+        let mut headers = headers.iter().map(|(name, value)| (&**name, *value));
         parsed(
             &mapping,
-            Dated::CloudEvent,
-            &structured(&headers, body.as_bytes())?,
+            Encoding::CloudEvent,
+            &structured(&mut headers, body.as_bytes())?,
         )
     };
     assert_eq!(binary(data), Ok(items));
@@ -238,7 +229,7 @@ fn names_from_the_url_do_not_multiply_a_body_without_limit() {
         ..Mapping::default()
     };
     let body = "{\"tenant\":\"t\",\"id\":1,\"v\":1}\n".repeat(3_000);
-    let refused = parsed(&mapping, Dated::Events(Format::Ndjson), &body);
+    let refused = parsed(&mapping, NDJSON, &body);
     assert!(
         matches!(refused, Err(ParseError::TooMany(2_000..3_000))),
         "{refused:?}"

@@ -11,16 +11,16 @@ use serde::de::{
 };
 use serde_json::value::RawValue;
 
-use crate::collector::{Collector, Raw, RawItem, Shape};
+use crate::collector::{Collector, ElementParser, Raw, RawItem};
 
 /// Reads the whole body: an item, or an array of items.
-pub(crate) struct BodySeed<'c, 'r, S> {
-    pub(crate) collector: &'c mut Collector<'r, S>,
+pub(crate) struct BodySeed<'c, 'r, P> {
+    pub(crate) collector: &'c mut Collector<'r, P>,
     /// The number of elements at the start of an array that the collector has already.
     pub(crate) taken: usize,
 }
 
-impl<'de, S: Shape> DeserializeSeed<'de> for BodySeed<'_, '_, S> {
+impl<'de, P: ElementParser> DeserializeSeed<'de> for BodySeed<'_, '_, P> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
@@ -49,14 +49,14 @@ macro_rules! other_values {
     };
 }
 
-impl<S: Shape> BodySeed<'_, '_, S> {
-    fn single<E>(self, item: &Raw<'_, S>) -> Result<(), E> {
+impl<P: ElementParser> BodySeed<'_, '_, P> {
+    fn single<E>(self, item: &Raw<'_, P>) -> Result<(), E> {
         self.collector.take(0, None, item);
         Ok(())
     }
 }
 
-impl<'de, S: Shape> Visitor<'de> for BodySeed<'_, '_, S> {
+impl<'de, P: ElementParser> Visitor<'de> for BodySeed<'_, '_, P> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -69,7 +69,7 @@ impl<'de, S: Shape> Visitor<'de> for BodySeed<'_, '_, S> {
         }
         let mut index = self.taken;
         while let Some(item) =
-            array.next_element_seed(ItemSeed::<S, false>(self.collector.shape()))?
+            array.next_element_seed(ItemSeed::<P, false>(self.collector.parser()))?
         {
             self.collector.take(index, Some(index), &item);
             if self.collector.is_stopped() {
@@ -81,7 +81,7 @@ impl<'de, S: Shape> Visitor<'de> for BodySeed<'_, '_, S> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<(), A::Error> {
-        let item = ItemSeed::<S, false>(self.collector.shape()).visit_map(object)?;
+        let item = ItemSeed::<P, false>(self.collector.parser()).visit_map(object)?;
         self.single(&item)
     }
 
@@ -97,18 +97,20 @@ const STOPPED: &str = "no more is read";
 
 /// Reads one item. If `UNPAIRED`, names of fields may have half of a surrogate pair; such names are
 /// unknown fields.
-pub(crate) struct ItemSeed<'s, S, const UNPAIRED: bool>(pub &'s S);
+pub(crate) struct ItemSeed<'s, P, const UNPAIRED: bool>(pub &'s P);
 
-impl<'de, S: Shape, const UNPAIRED: bool> DeserializeSeed<'de> for ItemSeed<'_, S, UNPAIRED> {
-    type Value = Raw<'de, S>;
+impl<'de, P: ElementParser, const UNPAIRED: bool> DeserializeSeed<'de>
+    for ItemSeed<'_, P, UNPAIRED>
+{
+    type Value = Raw<'de, P>;
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Self::Value, D::Error> {
         json.deserialize_any(self)
     }
 }
 
-impl<'de, S: Shape, const UNPAIRED: bool> Visitor<'de> for ItemSeed<'_, S, UNPAIRED> {
-    type Value = Raw<'de, S>;
+impl<'de, P: ElementParser, const UNPAIRED: bool> Visitor<'de> for ItemSeed<'_, P, UNPAIRED> {
+    type Value = Raw<'de, P>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an item")
@@ -133,36 +135,36 @@ impl<'de, S: Shape, const UNPAIRED: bool> Visitor<'de> for ItemSeed<'_, S, UNPAI
 /// Reparses a body with an unpaired surrogate where [`BodySeed`] requires valid Unicode: in a field
 /// name, or in place of an item. Each element is read twice, the first time only to check its
 /// syntax.
-pub(crate) fn read_unpaired<S: Shape>(
+pub(crate) fn read_unpaired<P: ElementParser>(
     text: &str,
-    collector: &mut Collector<'_, S>,
+    collector: &mut Collector<'_, P>,
 ) -> Result<(), serde_json::Error> {
     let mut json = serde_json::Deserializer::from_str(text);
     if text.trim_start().starts_with('[') {
         json.deserialize_seq(ElementsSeed(collector))?;
     } else {
-        let item = unpaired_item(collector.shape(), <&RawValue>::deserialize(&mut json)?)?;
+        let item = unpaired_item(collector.parser(), <&RawValue>::deserialize(&mut json)?)?;
         collector.take(0, None, &item);
     }
     json.end()
 }
 
 /// Reads an item from `json`, which has valid JSON syntax.
-pub(crate) fn unpaired_item<'a, S: Shape>(
-    shape: &S,
+pub(crate) fn unpaired_item<'a, P: ElementParser>(
+    parser: &P,
     json: &'a RawValue,
-) -> Result<Raw<'a, S>, serde_json::Error> {
+) -> Result<Raw<'a, P>, serde_json::Error> {
     if json.get().starts_with('"') {
         Ok(RawItem::Other("a string"))
     } else {
-        ItemSeed::<S, true>(shape).deserialize(json)
+        ItemSeed::<P, true>(parser).deserialize(json)
     }
 }
 
 /// Reads the elements of an array one by one.
-struct ElementsSeed<'c, 'r, S>(&'c mut Collector<'r, S>);
+struct ElementsSeed<'c, 'r, P>(&'c mut Collector<'r, P>);
 
-impl<'de, S: Shape> Visitor<'de> for ElementsSeed<'_, '_, S> {
+impl<'de, P: ElementParser> Visitor<'de> for ElementsSeed<'_, '_, P> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -172,7 +174,7 @@ impl<'de, S: Shape> Visitor<'de> for ElementsSeed<'_, '_, S> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
         let mut index = 0;
         while let Some(element) = array.next_element::<&RawValue>()? {
-            let item = unpaired_item(self.0.shape(), element).map_err(A::Error::custom)?;
+            let item = unpaired_item(self.0.parser(), element).map_err(A::Error::custom)?;
             self.0.take(index, Some(index), &item);
             if self.0.is_stopped() {
                 return Err(A::Error::custom(STOPPED));

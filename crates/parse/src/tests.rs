@@ -7,6 +7,27 @@ use proptest::prelude::*;
 use super::*;
 use headcount_model::{ItemHash, TenantItems, TenantName};
 
+pub(super) const JSON: Encoding = Encoding::Plain(Format::Json);
+pub(super) const NDJSON: Encoding = Encoding::Plain(Format::Ndjson);
+
+pub(super) fn parse_items(
+    format: Format,
+    body: &[u8],
+    items_max: usize,
+    invalid: Invalid<'_>,
+) -> Result<Items, ParseError> {
+    let spec = BodySpec::new(PostKind::Items, Encoding::Plain(format), items_max);
+    parse(&spec, body, 0, invalid.into())
+}
+
+pub(super) fn parse_json(body: &[u8], items_max: usize) -> Result<Items, ParseError> {
+    parse_items(Format::Json, body, items_max, Invalid::RefusesAll)
+}
+
+pub(super) fn parse_ndjson(body: &[u8], items_max: usize) -> Result<Items, ParseError> {
+    parse_items(Format::Ndjson, body, items_max, Invalid::RefusesAll)
+}
+
 pub(super) fn invalid(body: &str) -> Vec<(usize, String, String)> {
     match parse_json(body.as_bytes(), 1_000) {
         Err(ParseError::Invalid(errors)) => errors
@@ -292,7 +313,7 @@ fn partly(format: Format, body: &[u8], items_max: usize, room: usize) -> Result<
         left = rest.unwrap_or(left);
         rest.is_some()
     };
-    parse(format, body, items_max, Invalid::IsLeftOut(&mut take))
+    parse_items(format, body, items_max, Invalid::IsLeftOut(&mut take))
 }
 
 fn places(items: &Items) -> Vec<(usize, &str)> {
@@ -361,7 +382,7 @@ proptest! {
     #[test]
     fn any_bytes_are_read_or_refused_without_a_panic(body: Vec<u8>) {
         for format in [Format::Json, Format::Ndjson] {
-            let _ = parse(format, &body, 5, Invalid::RefusesAll);
+            let _ = parse_items(format, &body, 5, Invalid::RefusesAll);
             let _ = partly(format, &body, 5, 500);
         }
     }

@@ -13,10 +13,10 @@ use reqwest::{RequestBuilder, Response, Url};
 
 use crate::failure::{Problem, Refusal, RequestFailure};
 use crate::pool::ConnectionPool;
-use crate::proof::{Answered, Authentication, Proof};
+use crate::proof::{Answered, Proof};
 use headcount_auth::{BODY_HEADER, ClusterSecret, Exchange, RequestHead, body_hash};
 use headcount_client::{ClientError, NodeUrl, cause};
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 use headcount_rpc::messages::{BUSY_PROBLEM, COUNTER_HEADER, Message, STORE_PROBLEM};
 use headcount_rpc::{ForwardError, QueryError};
 use headcount_runtime::workers::{SHORT_JSON_BYTES_MAX, off_workers_if};
@@ -64,14 +64,14 @@ impl Address {
     pub(crate) fn new(
         name: &CounterName,
         url: &str,
-        authentication: Authentication,
+        secret: Option<ClusterSecret>,
         pool: &ConnectionPool,
     ) -> Result<Self, ClientError> {
         let name = HeaderValue::from_str(name.as_str());
         let name = name.map_err(|_| ClientError::Url(url.to_owned()))?;
         // Announced URLs need a scheme; only an operator's input may omit it.
         NodeUrl::parse_with_scheme(url)?;
-        Self::of(Some(name), url, authentication, pool)
+        Self::of(Some(name), url, secret, pool)
     }
 
     /// The address that an operator names.
@@ -83,14 +83,14 @@ impl Address {
             return Err(ClientError::PasswordWithSecret);
         }
         let pool = ConnectionPool::new(None)?;
-        Self::of(None, url, secret.cloned().into(), &pool)
+        Self::of(None, url, secret.cloned(), &pool)
     }
 
     /// The address of the counter `name`, or of whatever node is there.
     pub(crate) fn of(
         name: Option<HeaderValue>,
         url: &str,
-        authentication: Authentication,
+        secret: Option<ClusterSecret>,
         pool: &ConnectionPool,
     ) -> Result<Self, ClientError> {
         let NodeUrl { base, socket } = NodeUrl::parse(url)?;
@@ -100,7 +100,7 @@ impl Address {
                 http,
                 base,
                 name,
-                proof: Proof::new(authentication),
+                proof: Proof::new(secret),
             }),
         })
     }
@@ -216,7 +216,7 @@ impl Address {
         Ok(Answered { response, exchange })
     }
 
-    /// Builds a request, and signs it if the node can check that.
+    /// Builds a request, and signs it if there is a secret.
     fn request(
         &self,
         path: &str,

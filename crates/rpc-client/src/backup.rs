@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::address::{Address, Sent};
 use crate::counter::parts;
-use crate::failure::{BackupFailure, RequestFailure, refused};
+use crate::failure::{BackupFailure, RequestFailure};
 use headcount_auth::ClusterSecret;
 use headcount_client::ClientError;
 use headcount_rpc::messages::{
@@ -37,9 +37,11 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a plan, for which a coordinator asks all counters.
 pub(crate) const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 
+const NO_PLAN: &str = "HTTP status 404: no node of release 0.10 or later has this URL, or a proxy \
+    hides its internal paths; name the service or one of its coordinators by --url";
+
 /// Asks one node for backups. Its errors say whether waiting can help.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct BackupClient<'a> {
     pub(crate) url: &'a str,
     pub(crate) secret: Option<&'a ClusterSecret>,
@@ -47,22 +49,23 @@ pub struct BackupClient<'a> {
 
 impl<'a> BackupClient<'a> {
     /// A client of the node at `url`. `secret` defaults to the node's local operator secret.
-    #[must_use]
     pub fn new(url: &'a str, secret: Option<&'a ClusterSecret>) -> Self {
         Self { url, secret }
     }
 
-    /// Asks for the node's backup plan. `None` if the node's release has no plans.
+    /// Asks for the node's backup plan.
     ///
     /// # Errors
     /// As for [`Self::backup`].
-    pub async fn plan(self) -> Result<Option<BackupPlan>, BackupFailure> {
+    pub async fn plan(self) -> Result<BackupPlan, BackupFailure> {
         // A coordinator has no local secret, and needs none.
         let secret = self.secret().await;
         let address = Address::of_operator(self.url, secret.as_ref().ok())?;
         let failure = match address.ask(BACKUP_PLAN_PATH, Sent::Get, PLAN_TIMEOUT).await {
-            Ok(plan) => return Ok(Some(plan)),
-            Err(failure) if failure.is_not_found() => return Ok(None),
+            Ok(plan) => return Ok(plan),
+            Err(failure) if failure.is_not_found() => {
+                return Err(ClientError::Coordinator(NO_PLAN.to_owned()).into());
+            }
             Err(failure) => BackupFailure::from(failure),
         };
         match secret {
@@ -90,54 +93,25 @@ impl<'a> BackupClient<'a> {
         Ok(parts(begun.unwrap_or(Err(RequestFailure::TimedOut))?))
     }
 
+    /// Tells the node that the backup which began at `taken_at_ms` is complete.
+    ///
+    /// # Errors
+    /// As for [`Self::backup`].
+    pub async fn report(self, taken_at_ms: u64) -> Result<(), BackupFailure> {
+        let address = Address::of_operator(self.url, Some(&self.secret().await?))?;
+        let sent = Sent::Post(Bytes::from(BackupDone { taken_at_ms }.encode()));
+        address
+            .fetch(BACKUP_DONE_PATH, sent, REPORT_TIMEOUT)
+            .await?;
+        Ok(())
+    }
+
     async fn secret(self) -> Result<ClusterSecret, BackupFailure> {
         match self.secret {
             Some(secret) => Ok(secret.clone()),
             None => local_secret(self.url).await,
         }
     }
-}
-
-/// Does the same as [`BackupClient::plan`].
-///
-/// # Errors
-/// As for [`request_backup`].
-pub async fn request_backup_plan(
-    url: &str,
-    secret: Option<&ClusterSecret>,
-) -> Result<Option<BackupPlan>, ClientError> {
-    let plan = BackupClient::new(url, secret).plan().await;
-    plan.map_err(|failure| failure.error)
-}
-
-/// Does the same as [`BackupClient::backup`].
-///
-/// # Errors
-/// If the URL is invalid, or the node refuses or does not answer.
-pub async fn request_backup(
-    url: &str,
-    secret: Option<&ClusterSecret>,
-    request: &BackupRequest,
-) -> Result<SnapshotStream, ClientError> {
-    let parts = BackupClient::new(url, secret).backup(request).await;
-    parts.map_err(|failure| failure.error)
-}
-
-/// Tells the node at `url` that the backup which began at `taken_at_ms` is complete.
-///
-/// # Errors
-/// As for [`request_backup`].
-pub async fn report_backup(
-    url: &str,
-    secret: Option<&ClusterSecret>,
-    taken_at_ms: u64,
-) -> Result<(), ClientError> {
-    let secret = BackupClient::new(url, secret).secret().await;
-    let secret = secret.map_err(|failure| failure.error)?;
-    let address = Address::of_operator(url, Some(&secret))?;
-    let sent = Sent::Post(Bytes::from(BackupDone { taken_at_ms }.encode()));
-    let answer = address.fetch(BACKUP_DONE_PATH, sent, REPORT_TIMEOUT).await;
-    answer.map(drop).map_err(refused)
 }
 
 /// Reads the secret file that the node writes for local operators.

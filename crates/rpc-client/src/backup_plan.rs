@@ -29,7 +29,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of addresses that are asked.
 const ADDRESSES_MAX: usize = 64;
 
-type Answer = Result<Option<BackupPlan>, BackupFailure>;
+type Answer = Result<BackupPlan, BackupFailure>;
 
 impl BackupClient<'_> {
     /// Like [`Self::plan`], but asks every address of the host name if the first node fails, stays
@@ -38,59 +38,43 @@ impl BackupClient<'_> {
     /// # Errors
     /// No address has a plan. The error is the first address's.
     pub async fn find_plan(self) -> Answer {
-        best_plan(self.url, self.secret).await
-    }
-}
-
-/// Does the same as [`BackupClient::find_plan`].
-///
-/// # Errors
-/// No address has a plan. The error is the first address's.
-pub async fn find_backup_plan(
-    url: &str,
-    secret: Option<&ClusterSecret>,
-) -> Result<Option<BackupPlan>, ClientError> {
-    let plan = best_plan(url, secret).await;
-    plan.map_err(|failure| failure.error)
-}
-
-async fn best_plan(url: &str, secret: Option<&ClusterSecret>) -> Answer {
-    let first = BackupClient::new(url, secret).plan().shared();
-    if let Ok(answer) = timeout(HEDGE_DELAY, first.clone()).await
-        && is_final(&answer)
-    {
-        return answer;
-    }
-    let node = NodeUrl::parse(url)?;
-    let (Some(host), None) = (node.base.domain(), &node.socket) else {
-        return first.await;
-    };
-    let others = stream::once(alternatives(host))
-        .flat_map(stream::iter)
-        .map(|address| coordinator_plan(url, secret, host, address))
-        .buffer_unordered(ADDRESSES_MAX)
-        .filter_map(async |plan| plan.map(|plan| Ok(Some(plan))));
-    let mut answers = pin!(stream::select(first.clone().into_stream(), others));
-    let mut partial = Vec::new();
-    while let Some(answer) = answers.next().await {
-        if is_final(&answer) {
+        let Self { url, secret } = self;
+        let first = self.plan().shared();
+        if let Ok(answer) = timeout(HEDGE_DELAY, first.clone()).await
+            && is_final(&answer)
+        {
             return answer;
         }
-        partial.extend(answer.ok().flatten());
-    }
-    match partial.into_iter().max_by_key(covered_partitions) {
-        Some(plan) => Ok(Some(plan)),
-        None => first.await,
+        let node = NodeUrl::parse(url)?;
+        let (Some(host), None) = (node.base.domain(), &node.socket) else {
+            return first.await;
+        };
+        let others = stream::once(alternatives(host))
+            .flat_map(stream::iter)
+            .map(|address| coordinator_plan(url, secret, host, address))
+            .buffer_unordered(ADDRESSES_MAX)
+            .filter_map(async |plan| plan.map(Ok));
+        let mut answers = pin!(stream::select(first.clone().into_stream(), others));
+        let mut partial = Vec::new();
+        while let Some(answer) = answers.next().await {
+            if is_final(&answer) {
+                return answer;
+            }
+            partial.extend(answer);
+        }
+        match partial.into_iter().max_by_key(covered_partitions) {
+            Some(plan) => Ok(plan),
+            None => first.await,
+        }
     }
 }
 
 /// Whether no other address could give a better answer.
 fn is_final(answer: &Answer) -> bool {
     match answer {
-        Ok(Some(plan)) => {
+        Ok(plan) => {
             has_own_stores(plan) || covered_partitions(plan) == usize::from(plan.partitions)
         }
-        Ok(None) => true,
         Err(failure) => matches!(failure.error, ClientError::PasswordWithSecret),
     }
 }
@@ -125,7 +109,7 @@ async fn coordinator_plan(
     address: SocketAddr,
 ) -> Option<BackupPlan> {
     let pool = ConnectionPool::pinned(host, address).ok()?;
-    let node = Address::of(None, url, secret.cloned().into(), &pool).ok()?;
+    let node = Address::of(None, url, secret.cloned(), &pool).ok()?;
     let plan = node.ask(BACKUP_PLAN_PATH, Sent::Get, PLAN_TIMEOUT).await;
     plan.ok().filter(|plan| !has_own_stores(plan))
 }

@@ -35,19 +35,19 @@ use crate::known::KnownCoverage;
 use crate::lanes::{Batchers, GroupedRead, Recipient};
 use crate::node::NodeClient;
 use crate::permits::{MOMENT, RequestPermits};
-use crate::proof::Authentication;
-use crate::stragglers::{Stragglers, Subject};
+use crate::stragglers::Stragglers;
+use headcount_auth::ClusterSecret;
 use headcount_client::{ClientError, cause};
-use headcount_model::{CounterName, Growth, Requirement, Shape};
+use headcount_model::Growth;
+use headcount_replication::{CounterName, Requirement};
 use headcount_rpc::messages::{
-    CONTAINS_PATH, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, Expired, GROWTH_PATH,
-    GroupPart, GroupedQuery, HASHED_METERS_PATH, ITEMS_PATH, LIST_PATH, METERS_PATH, Message,
-    Outcome, Request, SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
+    CountsAnswers, CountsGroup, ERASURE_PATH, Expired, GROWTH_PATH, GroupPart, GroupedQuery,
+    Message, Outcome, Request, SNAPSHOT_PATH, STATUS_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
-    Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, ERASURE_TIMEOUT,
-    ErasureReply, ErasureRequest, ItemsQuery, ListQuery, MeterQuery, Peer, Query, QueryError,
-    ReadRequirement, Replica, SnapshotStream, Status, UsageQuery,
+    Answer, Answering, Answers, ColdEpochs, CountsQuery, ERASURE_TIMEOUT, ErasureReply,
+    ErasureRequest, Peer, Query, QueryError, ReadRequirement, Replica, SnapshotStream, Status,
+    Subject,
 };
 
 /// How long a request continues when its caller is gone, because another counter was faster.
@@ -56,9 +56,6 @@ const ABANDONED_GRACE: Duration = Duration::from_millis(100);
 
 /// Timeout for a snapshot to begin, and for each part of it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The error text with which an earlier release rejects an unknown request kind.
-const UNKNOWN_REQUEST: &str = "unknown variant";
 
 /// A counter that is queried over HTTP.
 pub struct RemoteCounter {
@@ -78,28 +75,27 @@ impl RemoteCounter {
     pub fn new(
         name: CounterName,
         url: &str,
-        authentication: impl Into<Authentication>,
+        secret: Option<ClusterSecret>,
         client: &NodeClient,
     ) -> Result<Self, ClientError> {
-        let address = Address::new(&name, url, authentication.into(), &client.pool)?;
+        let address = Address::new(&name, url, secret, &client.pool)?;
         let batchers = Batchers::start(&address, Recipient::Counter, &client.supervisor);
         Ok(Self::with(name, address, batchers))
     }
 
     /// A client of one of a node's several counters. These clients batch their queries
-    /// together, so all must have the same `authentication`.
+    /// together, so all must have the same `secret`.
     ///
     /// # Errors
     /// If `url` is not an HTTP URL.
     pub fn one_of_several(
         name: CounterName,
         url: &str,
-        authentication: impl Into<Authentication>,
+        secret: Option<ClusterSecret>,
         client: &NodeClient,
     ) -> Result<Self, ClientError> {
-        let authentication = authentication.into();
-        let address = Address::new(&name, url, authentication.clone(), &client.pool)?;
-        let node = Address::of(None, url, authentication, &client.pool)?;
+        let address = Address::new(&name, url, secret.clone(), &client.pool)?;
+        let node = Address::of(None, url, secret, &client.pool)?;
         let start = || Batchers::start(&node, Recipient::Node, &client.supervisor);
         Ok(Self::with(name, address, client.batchers.of(url, start)))
     }
@@ -120,8 +116,35 @@ impl RemoteCounter {
         self.known.lock().covers(batches)
     }
 
+    /// Sends the early request, for the counter's current state.
+    async fn request_early<Q: Query>(
+        &self,
+        query: &Q,
+        requirement: &ReadRequirement,
+        deadline: Instant,
+    ) -> Result<Answer<Q::Value>, RequestFailure> {
+        let Some((tenants, own)) = query.as_counts().filter(|_| !requirement.whole_position) else {
+            // Boxed to keep the future of a plain count small.
+            return Box::pin(self.look_up(query, requirement, deadline)).await;
+        };
+        let (query, mut requirement) = (CountsQuery(Arc::clone(tenants)), requirement.clone());
+        let at_once = self.is_known(&requirement.batches) || requirement.wait.is_zero();
+        let (batcher, wait_max) = if at_once {
+            (&self.batchers.at_once, Duration::ZERO)
+        } else {
+            (&self.batchers.shortly, MOMENT)
+        };
+        requirement.wait = requirement.wait.min(wait_max);
+        let asked = batcher.ask((self.name.clone(), Request { query, requirement }));
+        let answer = timeout_at(deadline + ANSWER_GRACE, asked).await;
+        let answer = answer.unwrap_or(Err(RequestFailure::TimedOut))?;
+        Ok(answer
+            .map_err(RequestFailure::Answer)?
+            .map(|counts| own(counts.0)))
+    }
+
     /// Sends the early request of any query but a plain count.
-    async fn look_up<Q: RemoteQuery>(
+    async fn look_up<Q: Query>(
         &self,
         query: &Q,
         requirement: &ReadRequirement,
@@ -151,7 +174,7 @@ impl RemoteCounter {
     }
 
     /// Sends a query that waits for barriers.
-    async fn prove<Q: RemoteQuery>(
+    async fn prove<Q: Query>(
         &self,
         query: &Q,
         requirement: &ReadRequirement,
@@ -172,7 +195,7 @@ impl RemoteCounter {
     }
 
     /// Sends a query in a group if possible, and alone if no group answers it.
-    async fn route<Q: RemoteQuery, G, A>(
+    async fn route<Q: Query, G, A>(
         &self,
         query: &Q,
         requirement: &ReadRequirement,
@@ -206,7 +229,7 @@ impl RemoteCounter {
     }
 
     /// Sends a query with the next group. Returns `None` if the query must be sent alone.
-    async fn send_grouped<Q: RemoteQuery>(
+    async fn send_grouped<Q: Query>(
         &self,
         permit: OwnedSemaphorePermit,
         subject: Subject,
@@ -239,7 +262,7 @@ impl RemoteCounter {
     }
 
     /// Sends a query in a request of its own. Its permit is released when the request has ended.
-    async fn send<Q: RemoteQuery>(
+    async fn send<Q: Query>(
         &self,
         permit: OwnedSemaphorePermit,
         query: &Q,
@@ -250,8 +273,8 @@ impl RemoteCounter {
             wait,
             ..requirement.clone()
         };
-        let sent = Sent::Post(query.encode_request(requirement).into());
-        let (address, path) = (self.address.clone(), query.path());
+        let sent = Sent::Post(encode_request(query, requirement).into());
+        let address = self.address.clone();
         let (mut answer, answered) = oneshot::channel();
         #[expect(
             clippy::disallowed_methods,
@@ -261,21 +284,19 @@ impl RemoteCounter {
             let _permit = permit;
             let wait = wait + Q::WORK_TIME_MAX;
             let result = tokio::select! {
-                result = address.fetch(path, sent, wait + ANSWER_GRACE) => result,
+                result = address.fetch(Q::PATH, sent, wait + ANSWER_GRACE) => result,
                 () = async { answer.closed().await; sleep(ABANDONED_GRACE).await } => return,
             };
             let _ = answer.send(result);
         });
         let body = match answered.await {
-            Ok(Err(failure))
-                if [HASHED_METERS_PATH, ITEMS_PATH].contains(&path) && failure.is_not_found() =>
-            {
+            Ok(Err(failure)) if Q::IS_NEW && failure.is_not_found() => {
                 Err(RequestFailure::Answer(QueryError::Unknown))
             }
             Ok(body) => body,
             Err(_) => Err(RequestFailure::unreachable("the request task has ended")),
         }?;
-        checked(query, query.decode_answer(&body)?)
+        checked(query, decode_answer(query, &body)?)
     }
 }
 
@@ -288,36 +309,34 @@ fn checked<Q: Query>(
     query: &Q,
     answer: Answer<Q::Value>,
 ) -> Result<Answer<Q::Value>, RequestFailure> {
-    if query.fits(&answer) {
+    if query.fits(&answer.value) {
         Ok(answer)
     } else {
         Err(RequestFailure::mismatch())
     }
 }
 
-/// How a query is sent to a counter.
-trait RemoteQuery: Query + Message {
-    /// The query's subject, if the query is quick enough for a group.
-    fn subject(&self, requirement: &ReadRequirement) -> Option<Subject>;
-
-    /// The path of requests with this query.
-    fn path(&self) -> &'static str;
-
-    /// Encodes a request with only this query.
-    fn encode_request(&self, requirement: ReadRequirement) -> Vec<u8>;
-
-    /// Decodes the response to such a request.
-    fn decode_answer(&self, body: &[u8]) -> Result<Answer<Self::Value>, RequestFailure>;
-
-    /// Sends the early request, for the counter's current state.
-    fn request_early(
-        &self,
-        counter: &RemoteCounter,
-        requirement: &ReadRequirement,
-        deadline: Instant,
-    ) -> impl Future<Output = Result<Answer<Self::Value>, RequestFailure>> + Send {
-        counter.look_up(self, requirement, deadline)
+/// Encodes a request with only this query.
+fn encode_request<Q: Query>(query: &Q, requirement: ReadRequirement) -> Vec<u8> {
+    if let Some((tenants, _)) = query.as_counts() {
+        let query = CountsQuery(Arc::clone(tenants));
+        return CountsGroup(vec![Request { query, requirement }]).encode();
     }
+    let query = query.clone();
+    Request { query, requirement }.encode()
+}
+
+/// Decodes the response to such a request.
+fn decode_answer<Q: Query>(query: &Q, body: &[u8]) -> Result<Answer<Q::Value>, RequestFailure> {
+    let Some((_, own)) = query.as_counts() else {
+        return decode(body).map_err(|failure| refusal(body).unwrap_or(failure));
+    };
+    let CountsAnswers(mut answers) = decode(body)?;
+    let answer = answers.pop().filter(|_| answers.is_empty());
+    let answer = answer.ok_or_else(RequestFailure::mismatch)?;
+    Ok(answer
+        .map_err(RequestFailure::Answer)?
+        .map(|counts| own(counts.0)))
 }
 
 /// Decodes an [`Expired`] refusal from a body that is not an answer.
@@ -326,105 +345,7 @@ fn refusal(body: &[u8]) -> Option<RequestFailure> {
     Some(RequestFailure::Answer(QueryError::Expired(expired_before)))
 }
 
-macro_rules! remote_queries {
-    ($($query:ty, $subject:expr, $path:expr;)+) => {$(
-        impl RemoteQuery for $query {
-            fn subject(&self, requirement: &ReadRequirement) -> Option<Subject> {
-                let subject: fn(&Self) -> Option<Subject> = $subject;
-                subject(self).filter(|_| requirement.barriers.is_empty())
-            }
-
-            fn path(&self) -> &'static str {
-                let path: fn(&Self) -> &'static str = $path;
-                path(self)
-            }
-
-            fn encode_request(&self, requirement: ReadRequirement) -> Vec<u8> {
-                let query = self.clone();
-                Request { query, requirement }.encode()
-            }
-
-            fn decode_answer(&self, body: &[u8]) -> Result<Answer<Self::Value>, RequestFailure> {
-                decode(body).map_err(|failure| refusal(body).unwrap_or(failure))
-            }
-        }
-    )+};
-}
-
-remote_queries! {
-    ContainsQuery, |_| None, |_| CONTAINS_PATH;
-    ItemsQuery, |_| None, |_| ITEMS_PATH;
-    ListQuery, |query| Some(Subject::Listing { limit: query.range.limit }), |_| LIST_PATH;
-    UsageQuery, |_| None, |query| match query.shape() {
-        Shape::Plain => USAGE_PATH,
-        _ => SHAPED_USAGE_PATH,
-    };
-    MeterQuery, meter_subject, |query| if query.min_version() >= (0, 6) {
-        HASHED_METERS_PATH
-    } else {
-        METERS_PATH
-    };
-}
-
-fn meter_subject(query: &MeterQuery) -> Option<Subject> {
-    let tenant = query.question.tenant().filter(|_| query.is_quick());
-    tenant.cloned().map(Subject::Meters)
-}
-
-impl RemoteQuery for CountsQuery {
-    fn subject(&self, requirement: &ReadRequirement) -> Option<Subject> {
-        if !self.0.is_empty() {
-            None
-        } else if requirement.barriers.is_empty() {
-            requirement.wait.is_zero().then_some(Subject::Poll)
-        } else {
-            Some(Subject::Report)
-        }
-    }
-
-    fn path(&self) -> &'static str {
-        COUNTS_PATH
-    }
-
-    fn encode_request(&self, requirement: ReadRequirement) -> Vec<u8> {
-        let query = self.clone();
-        CountsGroup(vec![Request { query, requirement }]).encode()
-    }
-
-    fn decode_answer(&self, body: &[u8]) -> Result<Answer<Self::Value>, RequestFailure> {
-        let CountsAnswers(mut answers) = decode(body)?;
-        let answer = answers.pop().filter(|_| answers.is_empty());
-        answer
-            .ok_or_else(RequestFailure::mismatch)?
-            .map_err(RequestFailure::Answer)
-    }
-
-    async fn request_early(
-        &self,
-        counter: &RemoteCounter,
-        requirement: &ReadRequirement,
-        deadline: Instant,
-    ) -> Result<Answer<Self::Value>, RequestFailure> {
-        if requirement.whole_position {
-            return Box::pin(counter.look_up(self, requirement, deadline)).await;
-        }
-        let (query, mut requirement) = (self.clone(), requirement.clone());
-        let at_once = counter.is_known(&requirement.batches) || requirement.wait.is_zero();
-        let (batcher, wait_max) = if at_once {
-            (&counter.batchers.at_once, Duration::ZERO)
-        } else {
-            (&counter.batchers.shortly, MOMENT)
-        };
-        requirement.wait = requirement.wait.min(wait_max);
-        let asked = batcher.ask((counter.name.clone(), Request { query, requirement }));
-        timeout_at(deadline + ANSWER_GRACE, asked)
-            .await
-            .unwrap_or(Err(RequestFailure::TimedOut))?
-            .map_err(RequestFailure::Answer)
-    }
-}
-
-impl<Q: RemoteQuery> Answers<Q> for RemoteCounter {
+impl<Q: Query> Answers<Q> for RemoteCounter {
     fn read<'a>(&'a self, query: &'a Q, requirement: &'a ReadRequirement) -> Answering<'a, Q> {
         let answer = async move {
             let deadline = Instant::now() + requirement.wait.min(WAIT_MAX);
@@ -433,7 +354,7 @@ impl<Q: RemoteQuery> Answers<Q> for RemoteCounter {
                 // Boxed to keep the future of a plain count small.
                 return Box::pin(self.prove(query, requirement, deadline)).await;
             }
-            let early = || query.request_early(self, requirement, deadline);
+            let early = || self.request_early(query, requirement, deadline);
             let is_full = |answer: &Answer<Q::Value>| {
                 if !matches!(requirement.cold, ColdEpochs::Page(_)) {
                     self.known.lock().note(&answer.coverage);
@@ -465,11 +386,9 @@ impl Replica for RemoteCounter {
     fn erasure(&self, request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
         let sent = Sent::Post(request.encode().into());
         let reply = self.address.ask(ERASURE_PATH, sent, ERASURE_TIMEOUT);
-        let explained = |failure: RequestFailure| match failure.into() {
-            QueryError::Unreachable(why) if why.contains(UNKNOWN_REQUEST) => QueryError::Unknown,
-            error => error,
-        };
-        reply.map(move |reply| reply.map_err(explained)).boxed()
+        reply
+            .map(|reply| reply.map_err(RequestFailure::into))
+            .boxed()
     }
 
     fn growth(&self) -> BoxFuture<'_, Result<Growth, QueryError>> {
@@ -477,14 +396,6 @@ impl Replica for RemoteCounter {
         growth
             .map(|growth| growth.map_err(RequestFailure::into))
             .boxed()
-    }
-
-    fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
-        Some(self)
-    }
-
-    fn items(&self) -> Option<&dyn Answers<ItemsQuery>> {
-        Some(self)
     }
 }
 
@@ -526,7 +437,6 @@ async fn next_part(response: &mut Response) -> Result<Option<Bytes>, QueryError>
 #[cfg(feature = "test-util")]
 impl RemoteCounter {
     /// The semaphores for late requests, and for queries that hold or await a late permit.
-    #[must_use]
     pub fn waiting_permits(&self) -> (&tokio::sync::Semaphore, &tokio::sync::Semaphore) {
         (&self.permits.waiting, &self.permits.waiting_here)
     }
@@ -541,8 +451,9 @@ mod tests {
 
     use super::*;
     use crate::scripted_server::scripted_server;
-    use headcount_auth::ClusterSecret;
-    use headcount_model::{Epoch, ItemHash, Partition, PartitionCounts, TenantName};
+    use headcount_model::{ItemHash, TenantName};
+    use headcount_replication::Epoch;
+    use headcount_rpc::{ContainsQuery, Counts};
     use headcount_runtime::supervisor::Supervisor;
 
     pub(crate) const LONG: Duration = Duration::from_secs(30);
@@ -562,7 +473,7 @@ mod tests {
             wait,
             ..ReadRequirement::default()
         };
-        requirement.batches.add(Partition(0), Epoch(1), sequence);
+        requirement.batches.add(Epoch(1), sequence);
         requirement
     }
 
@@ -570,7 +481,7 @@ mod tests {
     pub(crate) fn counts(
         remote: &RemoteCounter,
         requirement: ReadRequirement,
-    ) -> BoxFuture<'_, Result<Answer<Vec<PartitionCounts>>, QueryError>> {
+    ) -> BoxFuture<'_, Result<Answer<Counts>, QueryError>> {
         let query = CountsQuery(Arc::new([tenant("a")]));
         async move { remote.read(&query, &requirement).await }.boxed()
     }
@@ -600,7 +511,7 @@ mod tests {
         );
         assert_eq!(server.requests.load(Ordering::Relaxed), 2);
         for answer in answers {
-            assert_eq!(answer.expect("answered").value, [[1].into()]);
+            assert_eq!(answer.expect("answered").value.0, [1]);
         }
     }
 

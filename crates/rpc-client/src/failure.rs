@@ -1,7 +1,7 @@
 //! Why a request to another node failed, and how callers see the failure.
 //!
 //! Invariant: a timeout stays distinct from other failures until it leaves this crate. Statuses,
-//! types and codes decide what a failure means; text does only where an older node sends no code.
+//! types and codes decide what a failure means, never its text.
 
 use headcount_client::ClientError;
 use headcount_rpc::{BackupObstacle, QueryError};
@@ -9,17 +9,6 @@ use headcount_rpc::{BackupObstacle, QueryError};
 const DISK_FULL_PROBLEM: &str = "urn:headcount:problem:disk-full";
 const MISDIRECTED_PROBLEM: &str = "urn:headcount:problem:misdirected";
 const NOT_READY_PROBLEM: &str = "urn:headcount:problem:not-ready";
-
-/// Begins the detail of every refused backup.
-const NO_BACKUP: &str = "No backup was made";
-/// What releases up to 0.9, which send no code, say in the refusal of a backup.
-const OLDER_REFUSALS: [(&str, BackupObstacle); 5] = [
-    ("takes nothing from its queue", BackupObstacle::Lasting),
-    ("may lack items", BackupObstacle::Unready),
-    ("no barrier passed", BackupObstacle::Outage),
-    ("comparison with another counter", BackupObstacle::Outage),
-    ("lacks batches that others have", BackupObstacle::Outage),
-];
 
 /// Why a request failed.
 #[derive(Debug, Clone)]
@@ -67,25 +56,12 @@ impl Refusal {
             (DISK_FULL_PROBLEM, _) => BackupObstacle::Lasting,
             // The store has moved since the plan, or its counter has not opened it yet.
             (MISDIRECTED_PROBLEM, _) => BackupObstacle::Unready,
-            (NOT_READY_PROBLEM, serde_json::Value::Null) => {
-                older_obstacle(&problem.detail).unwrap_or(by_status)
-            }
-            (NOT_READY_PROBLEM, code) => {
+            (NOT_READY_PROBLEM, code) if !code.is_null() => {
                 serde_json::from_value(code.clone()).unwrap_or(BackupObstacle::Unready)
             }
             _ => by_status,
         }
     }
-}
-
-/// The obstacle that a text names, if the text has the refusal of a backup.
-fn older_obstacle(text: &str) -> Option<BackupObstacle> {
-    let (_, why) = text.split_once(NO_BACKUP)?;
-    // A refusal may quote another error, so its first phrase decides.
-    let found = OLDER_REFUSALS.iter();
-    let found = found.filter_map(|(phrase, obstacle)| Some((why.find(phrase)?, *obstacle)));
-    let first = found.min_by_key(|(at, _)| *at);
-    Some(first.map_or(BackupObstacle::Unready, |(_, obstacle)| obstacle))
 }
 
 impl RequestFailure {
@@ -129,7 +105,6 @@ impl From<RequestFailure> for QueryError {
 
 /// Why a request for a backup, or for its plan, failed.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct BackupFailure {
     /// What to show to the operator.
     pub error: ClientError,
@@ -157,25 +132,6 @@ impl From<RequestFailure> for BackupFailure {
         };
         let error = refused(failure);
         Self { error, obstacle }
-    }
-}
-
-/// Whether an operator's request failed because the node is down or overloaded.
-///
-/// A [`ClientError`] has only the failure's text, so this is a guess. [`BackupFailure`] has the
-/// cause.
-#[must_use]
-pub fn is_outage(error: &ClientError) -> bool {
-    match error {
-        ClientError::Coordinator(why) => {
-            if let Some(obstacle) = older_obstacle(why) {
-                return obstacle == BackupObstacle::Outage;
-            }
-            let is_lasting = why.starts_with("HTTP status 4") || why.contains("secret");
-            !is_lasting || why.starts_with("HTTP status 408") || why.starts_with("HTTP status 429")
-        }
-        ClientError::NoAnswer(why) => *why == QueryError::Busy.to_string(),
-        _ => false,
     }
 }
 
@@ -207,6 +163,7 @@ mod tests {
             (503, "not-ready", json!("outage"), Outage),
             (503, "not-ready", json!("lasting"), Lasting),
             (503, "not-ready", json!("of-a-later-release"), Unready),
+            (503, "not-ready", Value::Null, Outage),
             (503, "counter-stopped", Value::Null, Outage),
             (503, "disk-full", Value::Null, Lasting),
             (421, "misdirected", Value::Null, Unready),
@@ -216,21 +173,6 @@ mod tests {
             for text in ["", "secret", "No backup was made: no barrier passed"] {
                 assert_eq!(failure(status, kind, &code, text).obstacle, obstacle);
             }
-        }
-    }
-
-    #[test]
-    fn the_text_decides_for_a_node_that_sends_no_code() {
-        for (why, obstacle) in [
-            ("no barrier passed through the log in time", Outage),
-            ("the counter secret lacks batches that others have", Outage),
-            ("the counter c may lack items: no barrier passed", Unready),
-            ("the counter c takes nothing from its queue", Lasting),
-        ] {
-            let detail = format!("No backup was made: {why}.");
-            let failure = failure(503, "not-ready", &Value::Null, &detail);
-            assert_eq!(failure.obstacle, obstacle, "{why}");
-            assert_eq!(is_outage(&failure.error), obstacle == Outage, "{why}");
         }
     }
 }

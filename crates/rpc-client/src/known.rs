@@ -4,7 +4,7 @@
 //! Invariant: the bound is only a hint, on which no answer relies, and comes only from answers of
 //! the counter's latest incarnation.
 
-use headcount_model::Requirement;
+use headcount_replication::Requirement;
 use headcount_rpc::Coverage;
 
 /// The batches that a counter's latest incarnation has reported as covered.
@@ -17,8 +17,8 @@ pub(crate) struct KnownCoverage {
 impl KnownCoverage {
     /// Whether the counter covers `requirement`, barring a restart or data loss.
     pub(crate) fn covers(&self, requirement: &Requirement) -> bool {
-        requirement.iter().all(|(partition, epoch, required)| {
-            let covered = self.covered.get(partition, epoch);
+        requirement.iter().all(|(epoch, required)| {
+            let covered = self.covered.get(epoch);
             covered.is_some_and(|covered| covered.includes(required))
         })
     }
@@ -39,11 +39,11 @@ impl KnownCoverage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headcount_model::{Epoch, Partition};
+    use headcount_replication::Epoch;
 
     fn up_to(epoch: u128, sequence: u64) -> Requirement {
         let mut requirement = Requirement::default();
-        requirement.add(Partition(0), Epoch(epoch), sequence);
+        requirement.add(Epoch(epoch), sequence);
         requirement
     }
 

@@ -15,14 +15,15 @@ use tokio::time::Instant;
 use crate::address::{ANSWER_GRACE, Address, Sent};
 use crate::failure::RequestFailure;
 use crate::query_batcher::{Flush, Lane, QueryBatcher, Size};
-use crate::stragglers::{Stragglers, Subject};
-use headcount_model::{CounterName, PartitionCounts};
+use crate::stragglers::Stragglers;
+use headcount_replication::CounterName;
 use headcount_rpc::messages::{
-    COUNTS_PATH, CountsAnswers, CountsGroup, GROUP_EPOCHS_MAX, GROUP_TENANTS_MAX, GroupPart,
-    Message, NODE_COUNTS_PATH, NODE_GROUP_TENANTS_MAX, NODE_LIST_PATH, NODE_METERS_PATH,
-    NODE_REPORTS_PATH, NodeCountsGroup, ReadGroup, Request,
+    CountsAnswers, CountsGroup, GROUP_EPOCHS_MAX, GROUP_TENANTS_MAX, GroupPart, Message,
+    NODE_COUNTS_PATH, NODE_GROUP_TENANTS_MAX, NodeCountsGroup, ReadGroup, Request,
 };
-use headcount_rpc::{Answer, CountsQuery, Query, QueryError};
+use headcount_rpc::{
+    Answer, Counts, CountsQuery, Grouping, ListQuery, MeterQuery, Query, QueryError, Subject,
+};
 use headcount_runtime::supervisor::Supervisor;
 
 /// Maximum total size of the queries in a [`ReadGroup`]. A larger query is sent alone.
@@ -58,17 +59,17 @@ impl Batchers {
             let address = address.clone();
             QueryBatcher::start(CountsLane { address, to }, Flush::AtOnce, supervisor)
         };
-        let reads = |path, flush| {
+        let reads = |Grouping { path, .. }, flush| {
             let address = address.clone();
             QueryBatcher::start(ReadLane { address, path }, flush, supervisor)
         };
         Arc::new(Self {
             at_once: counts(),
             shortly: counts(),
-            reports: reads(NODE_REPORTS_PATH, Flush::AfterReadyTasks),
-            polls: reads(NODE_REPORTS_PATH, Flush::After(POLL_DELAY)),
-            listings: reads(NODE_LIST_PATH, Flush::AfterReadyTasks),
-            meters: reads(NODE_METERS_PATH, Flush::AfterReadyTasks),
+            reports: reads(CountsQuery::GROUPS, Flush::AfterReadyTasks),
+            polls: reads(CountsQuery::GROUPS, Flush::After(POLL_DELAY)),
+            listings: reads(ListQuery::GROUPS, Flush::AfterReadyTasks),
+            meters: reads(MeterQuery::GROUPS, Flush::AfterReadyTasks),
         })
     }
 
@@ -107,7 +108,7 @@ pub(crate) struct CountsLane {
 
 impl Lane for CountsLane {
     type Query = (CounterName, Request<CountsQuery>);
-    type Reply = Result<Answer<Vec<PartitionCounts>>, QueryError>;
+    type Reply = Result<Answer<Counts>, QueryError>;
 
     const IN_FLIGHT_MAX: usize = 1;
 
@@ -136,15 +137,18 @@ impl Lane for CountsLane {
         let (path, body) = match self.to {
             Recipient::Counter => {
                 let requests = group.into_iter().map(|(_, request)| request);
-                (COUNTS_PATH, CountsGroup(requests.collect()).encode())
+                (CountsQuery::PATH, CountsGroup(requests.collect()).encode())
             }
             Recipient::Node => (NODE_COUNTS_PATH, NodeCountsGroup(group).encode()),
         };
         let sent = Sent::Post(body.into());
         let CountsAnswers(answers) = self.address.ask(path, sent, ANSWER_GRACE).await?;
         let mut both = queries.iter().zip(&answers);
-        let fit =
-            both.all(|(query, answer)| answer.as_ref().map_or(true, |answer| query.fits(answer)));
+        let fit = both.all(|(query, answer)| {
+            answer
+                .as_ref()
+                .map_or(true, |answer| query.fits(&answer.value))
+        });
         if !fit || queries.len() != answers.len() {
             return Err(RequestFailure::mismatch());
         }
@@ -195,7 +199,7 @@ impl Lane for ReadLane {
     }
 
     async fn send(&self, group: Vec<GroupedRead>) -> Result<Vec<Self::Reply>, RequestFailure> {
-        // The route for single queries never defers, and every release has it.
+        // The route for single queries never defers.
         if group.len() == 1 {
             return Ok(vec![None]);
         }
@@ -210,17 +214,10 @@ impl Lane for ReadLane {
             .unzip();
         let sent = Sent::Post(ReadGroup(queries).encode().into());
         let started = Instant::now();
-        let outcomes = match self.address.ask(self.path, sent, timeout).await {
-            Ok(ReadGroup(outcomes)) if outcomes.len() == reads.len() => outcomes,
-            Ok(_) => return Err(RequestFailure::mismatch()),
-            Err(failure) if failure.is_not_found() => {
-                for (stragglers, ..) in &reads {
-                    stragglers.note_missing_route();
-                }
-                return Ok(vec![None; reads.len()]);
-            }
-            Err(failure) => return Err(failure),
-        };
+        let ReadGroup(outcomes) = self.address.ask(self.path, sent, timeout).await?;
+        if outcomes.len() != reads.len() {
+            return Err(RequestFailure::mismatch());
+        }
         let mut replies = Vec::with_capacity(reads.len());
         for ((stragglers, subject, _permit), outcome) in reads.into_iter().zip(outcomes) {
             if outcome.is_deferred() {

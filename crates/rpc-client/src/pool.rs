@@ -67,13 +67,14 @@ fn between_nodes(authorities: &[Certificate]) -> ClientBuilder {
         .pool_idle_timeout(IDLE_TIMEOUT)
         .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
         // Connect to the announced addresses directly: a proxy from the environment is not meant
-        // for traffic between nodes, and a redirect must not receive the secret.
+        // for traffic between nodes, and a redirect must not receive a signed request.
         .no_proxy()
         .redirect(reqwest::redirect::Policy::none())
 }
 
 fn built(client: impl Fn() -> ClientBuilder) -> Result<reqwest::Client, ClientError> {
     // An application that uses this crate may already have installed a provider, which is kept.
+    #[expect(deprecated, reason = "ring builds much faster than aws-lc-rs")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let built = build_client(client);
     built.map_err(|error| ClientError::NoAnswer(cause(&error)))

@@ -1,6 +1,6 @@
 //! Mutual authentication of requests and responses between the nodes of a cluster.
 //!
-//! Invariant: the secret itself goes only to nodes of releases that can't check signatures.
+//! Invariant: the secret itself is never sent.
 
 use reqwest::header::{HeaderValue, WWW_AUTHENTICATE};
 use reqwest::{Response, StatusCode};
@@ -8,38 +8,18 @@ use reqwest::{Response, StatusCode};
 use crate::failure::RequestFailure;
 use headcount_auth::{ANSWER_HEADER, Asker, ClusterSecret, Exchange, RequestHead};
 
-/// How requests to a node prove that they come from its cluster.
-#[derive(Debug, Clone)]
-pub enum Authentication {
-    /// No authentication: the cluster has no secret.
-    None,
-    /// Requests and responses are signed with the secret.
-    Signed(ClusterSecret),
-    /// Requests carry the secret itself, because the node's release can't check signatures.
-    Shown(ClusterSecret),
-}
-
-impl From<Option<ClusterSecret>> for Authentication {
-    fn from(secret: Option<ClusterSecret>) -> Self {
-        secret.map_or(Self::None, Self::Signed)
-    }
-}
-
 /// The credentials for requests to one node.
 #[derive(Debug)]
 pub(crate) enum Proof {
     None,
     Signature(Asker),
-    Secret(ClusterSecret),
 }
 
 impl Proof {
-    pub(crate) fn new(authentication: Authentication) -> Self {
-        match authentication {
-            Authentication::None => Self::None,
-            Authentication::Signed(secret) => Self::Signature(Asker::new(secret, random())),
-            Authentication::Shown(secret) => Self::Secret(secret),
-        }
+    pub(crate) fn new(secret: Option<ClusterSecret>) -> Self {
+        secret.map_or(Self::None, |secret| {
+            Self::Signature(Asker::new(secret, random()))
+        })
     }
 
     pub(crate) fn is_some(&self) -> bool {
@@ -48,20 +28,16 @@ impl Proof {
 
     /// Returns a request's `Authorization` header, and the state for verifying the response.
     pub(crate) fn give(&self, head: &RequestHead<'_>) -> (Option<HeaderValue>, Option<Exchange>) {
-        let (text, exchange) = match self {
-            Self::None => return (None, None),
-            Self::Signature(asker) => {
-                let (text, exchange) = asker.sign(head);
-                (text, Some(exchange))
-            }
-            Self::Secret(secret) => (format!("Bearer {}", secret.reveal()), None),
+        let Self::Signature(asker) = self else {
+            return (None, None);
         };
-        // Both consist of visible ASCII characters.
+        let (text, exchange) = asker.sign(head);
+        // A signature consists of visible ASCII characters.
         let value = HeaderValue::try_from(text).ok().map(|mut value| {
             value.set_sensitive(true);
             value
         });
-        (value, exchange)
+        (value, Some(exchange))
     }
 
     /// Stores the challenge of a 401. Returns whether the request can be signed again.

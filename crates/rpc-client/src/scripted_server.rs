@@ -10,9 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 
-use headcount_model::{Partition, PartitionCounts, Requirement};
+use headcount_replication::Requirement;
 use headcount_rpc::messages::{CountsAnswers, CountsGroup, Message, Request};
-use headcount_rpc::{Answer, CountsQuery, Coverage, QueryError};
+use headcount_rpc::{Answer, Counts, CountsQuery, Coverage, QueryError};
 
 /// A server that answers counts with 1, each response when allowed, and counts its requests.
 pub(crate) struct ScriptedServer {
@@ -68,20 +68,20 @@ fn may_wait(request: &Request<CountsQuery>) -> bool {
 }
 
 /// A query is covered if it requires nothing, or may wait.
-fn answer(request: &Request<CountsQuery>) -> Result<Answer<Vec<PartitionCounts>>, QueryError> {
+fn answer(request: &Request<CountsQuery>) -> Result<Answer<Counts>, QueryError> {
     let covers = request.requirement.batches.is_empty() || may_wait(request);
     Ok(Answer {
         coverage: Coverage {
             cold: None,
             life: 1,
             barriers: true,
-            partitions: vec![(Partition(0), covers)],
+            has_batches: covers,
             covered: Requirement::default(),
             commits: 0,
             loss: None,
             taken_back: Default::default(),
         },
-        value: vec![[1].into(); request.query.0.len()],
+        value: Counts(vec![1; request.query.0.len()]),
     })
 }
 

@@ -58,7 +58,7 @@ impl SpendClient {
         }
         Ok(Arc::clone(latest.insert(Arc::new(Holder {
             url: url.to_owned(),
-            address: Address::of(None, url, self.secret.clone().into(), &self.pool)?,
+            address: Address::of(None, url, self.secret.clone(), &self.pool)?,
             permits: Semaphore::new(IN_FLIGHT_MAX),
         }))))
     }

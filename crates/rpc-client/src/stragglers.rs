@@ -1,4 +1,4 @@
-//! Which queries to one counter stay out of groups, because they would delay or fail a group.
+//! Which queries to one counter stay out of groups, because they would delay a group.
 //!
 //! Invariant: this state only selects a route, and no answer relies on it. A restarted counter gets
 //! a new client, and thereby a new state.
@@ -9,29 +9,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use headcount_model::TenantName;
+use headcount_rpc::Subject;
 
 /// Maximum slow subjects that are remembered. One more replaces the oldest.
 const SUBJECTS_MAX: usize = 256;
 
 /// After this time, any sufficient answer readmits a straggler: the network may have become slower.
 const COMPARISON_AGE_MAX: Duration = Duration::from_secs(10);
-
-/// How long a 404 is remembered without a restart of the counter. A proxy may have sent the 404.
-const MISSING_ROUTE_AGE_MAX: Duration = Duration::from_secs(600);
-
-/// Queries that take a similar time at one counter.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) enum Subject {
-    /// The counter's position after a barrier.
-    Report,
-    /// The counter's current position.
-    Poll,
-    /// A page of tenants.
-    Listing { limit: usize },
-    /// Quick reads of one tenant's readings.
-    Meters(TenantName),
-}
 
 struct Deferral {
     at: Instant,
@@ -41,7 +25,6 @@ struct Deferral {
 
 #[derive(Default)]
 struct State {
-    route_missing_at: Option<Instant>,
     /// Whether the last query that could wait for batches did not get them.
     is_behind: bool,
     slow: HashMap<Subject, Deferral>,
@@ -55,16 +38,8 @@ impl Stragglers {
     /// Whether a query may join a group.
     pub(crate) fn admits(&self, subject: &Subject, awaits_batches: bool) -> bool {
         let state = self.0.lock();
-        let is_recent = |at: Instant| at.elapsed() < MISSING_ROUTE_AGE_MAX;
-        let is_excluded = state.route_missing_at.is_some_and(is_recent)
-            || (awaits_batches && state.is_behind)
-            || state.slow.contains_key(subject);
+        let is_excluded = (awaits_batches && state.is_behind) || state.slow.contains_key(subject);
         !is_excluded
-    }
-
-    /// Records that the counter's release has no routes for groups.
-    pub(crate) fn note_missing_route(&self) {
-        self.0.lock().route_missing_at = Some(Instant::now());
     }
 
     /// Records whether a query waited for batches in vain.
@@ -121,13 +96,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn old_stragglers_and_missing_routes_are_forgotten() {
+    async fn old_stragglers_are_forgotten() {
         let stragglers = Stragglers::default();
-        stragglers.note_missing_route();
-        assert!(!stragglers.admits(&Subject::Poll, false));
         for limit in 0..=SUBJECTS_MAX {
             stragglers.note_deferred(Subject::Listing { limit }, LATENCY);
-            advance(MISSING_ROUTE_AGE_MAX).await;
+            advance(LATENCY).await;
         }
         let admits = |limit| stragglers.admits(&Subject::Listing { limit }, false);
         assert_eq!([0, 1, SUBJECTS_MAX].map(admits), [true, false, false]);

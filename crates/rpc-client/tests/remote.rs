@@ -26,17 +26,18 @@ use headcount_counter::{CounterTask, LocalCounter};
 use headcount_http::{BodyLimits, CounterApp, Endpoint, ServerLimits, counter_routes, serve};
 use headcount_log::{LocalLog, Log, local};
 use headcount_model::{
-    Aggregate, Batch, BatchId, CounterName, Epoch, Horizon, ItemHash, MeterPageQuery, Partition,
-    Partitioning, Period, Quarter, TenantItems, TenantName,
+    Aggregate, Horizon, ItemHash, MeterPageQuery, Partitioning, Period, Quarter, TenantItems,
+    TenantName,
 };
+use headcount_replication::{Batch, BatchId, CounterName, Epoch};
 use headcount_rpc::{
-    Answers, ContainsQuery, CountsQuery, Coverage, ListQuery, MeterQuery, Peer, QueryError,
-    ReadRequirement, Replica, TenantRange,
+    Answers, ContainsQuery, CountsQuery, Coverage, ItemsQuery, ListQuery, MeterQuery, Peer,
+    QueryError, ReadRequirement, Replica, TenantRange,
 };
 use headcount_rpc_client::{NodeClient, RemoteCounter};
 use headcount_runtime::supervisor::Supervisor;
+use headcount_store::Store;
 use headcount_store::memory::{MemoryReader, MemoryStore};
-use headcount_store::{Store, StoreShape};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -56,9 +57,7 @@ fn remote(name: &str, url: &str, secret: Option<ClusterSecret>) -> RemoteCounter
 }
 
 fn counter(name: &str) -> (LocalLog, LocalCounter<MemoryReader>) {
-    let mut store = MemoryStore::new(StoreShape {
-        partitioning: Partitioning::SINGLE,
-    });
+    let mut store = MemoryStore::default();
     store.set_complete(true);
     store.commit().expect("commits");
     let (log, deliveries) = local();
@@ -106,7 +105,6 @@ fn tenant(name: &str) -> TenantName {
 
 fn id(epoch: u128, sequence: u64) -> BatchId {
     BatchId {
-        partition: Partition(0),
         epoch: Epoch(epoch),
         sequence,
     }
@@ -126,7 +124,7 @@ fn required(sequence: u64, wait: Duration) -> ReadRequirement {
         wait,
         ..ReadRequirement::default()
     };
-    requirement.batches.add(Partition(0), Epoch(1), sequence);
+    requirement.batches.add(Epoch(1), sequence);
     requirement
 }
 
@@ -199,8 +197,8 @@ async fn a_query_waits_at_the_counter_until_covered() {
     let early = ask(required(2, Duration::from_millis(50)));
     let early = early.await.expect("joined").expect("answered");
     assert_eq!(
-        (early.value, early.coverage.partitions),
-        (vec![[1].into()], vec![(Partition(0), false)])
+        (early.value.0, early.coverage.has_batches),
+        (vec![1], false)
     );
 
     let covered = ask(required(2, LONG));
@@ -216,7 +214,7 @@ async fn a_query_waits_at_the_counter_until_covered() {
     log.append(batch(2, &["a"])).await.expect("appended");
     let covered = covered.await.expect("joined").expect("answered");
     assert!(covered.coverage.is_full());
-    assert_eq!(covered.value, [[2].into()]);
+    assert_eq!(covered.value.0, [2]);
     assert!(!proven.is_finished(), "the first barrier is not the second");
     log.append(Arc::new(Batch::new(id(9, 2), 0, Vec::new())))
         .await
@@ -228,7 +226,7 @@ async fn a_query_waits_at_the_counter_until_covered() {
         .coverage
         .covered
         .iter()
-        .map(|(_, e, s)| (e, s.last()))
+        .map(|(e, s)| (e, s.last()))
         .collect();
     assert_eq!(position, [(Epoch(1), 2)]);
 }
@@ -372,7 +370,7 @@ async fn counters_of_one_node_share_a_request_and_answer_for_themselves() {
     let (query, anything) = (CountsQuery([tenant("t")].into()), Default::default());
     let read = remotes.iter().map(|remote| remote.read(&query, &anything));
     let read = futures_util::future::join_all(read).await.into_iter();
-    let counts: Vec<_> = read.map(|answer| Ok(answer?.value[0][0])).collect();
+    let counts: Vec<_> = read.map(|answer| Ok(answer?.value.0[0])).collect();
     // An unbatched request would have failed with an HTTP status instead.
     let absent = QueryError::Unreachable("c1-p2 is not at this address any more".into());
     assert_eq!(counts, [Ok(1), Ok(0), Err(absent)]);
@@ -449,25 +447,21 @@ impl Proxy {
 }
 
 #[tokio::test]
-async fn an_older_node_answers_sums_but_no_hashed_measures() {
+async fn an_older_node_answers_sums_but_no_look_up_of_items() {
     let (_log, _counter, url) = node().await;
     let proxy = Proxy::start(&url).await;
-    *proxy.missing.lock() = Some("meters/hashed");
+    *proxy.missing.lock() = Some("items");
     let older = proxy.url.clone();
-    for (url, expected) in [(url, Ok(())), (older, Err(QueryError::Unknown))] {
+    for (url, is_older) in [(url, false), (older, true)] {
         let (remote, nothing) = (
             remote("c1", &url, secret(SECRET)),
             ReadRequirement::default(),
         );
-        let read = async |aggregate| {
-            remote
-                .read(&meter_query(aggregate), &nothing)
-                .await
-                .map(drop)
-        };
-        assert_eq!(read(Aggregate::Distinct).await, expected);
-        assert_eq!(read(Aggregate::Digest).await, expected);
-        assert_eq!(read(Aggregate::Sum).await, Ok(()));
+        let (items, key) = (Default::default(), None);
+        let (items, sum) = (ItemsQuery { items, key }, meter_query(Aggregate::Sum));
+        let error = remote.read(&items, &nothing).await.err();
+        assert_eq!(error == Some(QueryError::Unknown), is_older, "{error:?}");
+        assert_eq!(remote.read(&sum, &nothing).await.map(drop), Ok(()));
     }
 }
 

@@ -4,45 +4,24 @@
 //! Invariant: a listing that ends without an error matches the digest exactly, even if the counter
 //! changed between pages.
 
-use serde::{Deserialize, Serialize};
-
-use crate::{QueryError, ReadRequirement, Replica};
-use headcount_model::{EpochKey, EpochsDigest, Requirement};
+use crate::error::QueryError;
+use crate::replica::Replica;
+use crate::requirement::{ColdEpochs, ReadRequirement};
+use headcount_model::SolePartition;
+use headcount_replication::{Epoch, EpochsDigest, Requirement};
 
 /// Maximum epochs in a page: about a megabyte.
 pub const PAGE_EPOCHS_MAX: usize = 16_384;
-
-/// How an answer with the whole position reports the cold epochs of its counter.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ColdEpochs {
-    /// Lists cold epochs like other epochs. Earlier releases understand only this form.
-    #[default]
-    Named,
-    /// Reports only the cold epochs' [digest](crate::Coverage::cold).
-    Digest,
-    /// Lists no epochs at all, because the caller does not need any.
-    Omitted,
-    /// Reports the digest, and lists only the page of cold epochs after this key.
-    Page(Option<Box<EpochKey>>),
-}
-
-impl ColdEpochs {
-    pub(crate) fn is_named(&self) -> bool {
-        *self == Self::Named
-    }
-}
 
 /// Reads the cold epochs that an answer left out, page by page.
 pub struct ColdPages {
     all: EpochsDigest,
     read: EpochsDigest,
-    last: Option<EpochKey>,
+    last: Option<Epoch>,
 }
 
 impl ColdPages {
     /// Starts listing the epochs that an answer summarized as `digest`.
-    #[must_use]
     pub fn new(digest: EpochsDigest) -> Self {
         Self {
             all: digest,
@@ -62,7 +41,7 @@ impl ColdPages {
         }
         let requirement = ReadRequirement {
             whole_position: true,
-            cold: ColdEpochs::Page(self.last.map(Box::new)),
+            cold: ColdEpochs::Page(self.last.map(|last| Box::new((SolePartition, last)))),
             ..ReadRequirement::default()
         };
         let page = replica.coverage(&requirement).await?;
@@ -91,7 +70,6 @@ impl ColdPages {
 
 impl QueryError {
     /// The error for cold epochs that changed during a listing.
-    #[must_use]
     pub fn cold_epochs_changed() -> Self {
         Self::Unreachable("its cold epochs changed while they were read".into())
     }

@@ -1,9 +1,10 @@
-//! What a coordinator asks of a counter about erased tenants.
+//! What a coordinator asks of a counter, and tells other coordinators, about erased tenants.
 //!
 //! Invariant: every request can be repeated.
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use headcount_model::{PurgeProgress, TenantName};
@@ -55,4 +56,23 @@ pub struct ErasureReply {
     /// The state of the last purge. Reports a problem if erased tenants exist and no purge has
     /// started in this incarnation.
     pub purge: PurgeProgress,
+}
+
+/// Tells a coordinator that a tenant's erasure is durable. The answer repeats the notice.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErasureNotice {
+    /// The erased tenant.
+    pub tenant: TenantName,
+}
+
+/// Sends [`ErasureNotice`]s to other coordinators.
+pub trait ErasureNotifier: Send + Sync {
+    /// Succeeds once the coordinator at `url` refuses the tenant, or if its release takes no
+    /// notices. Ends within `timeout`; the error is the cause.
+    fn notify<'a>(
+        &'a self,
+        url: &'a str,
+        notice: &'a ErasureNotice,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<(), String>>;
 }

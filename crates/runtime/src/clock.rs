@@ -11,14 +11,12 @@ use futures_util::FutureExt;
 use tokio::time::error::Elapsed;
 
 /// Milliseconds since the Unix epoch; 0 if the machine's clock is before it.
-#[must_use]
 pub fn now_ms() -> u64 {
     since_epoch().as_millis() as u64
 }
 
 /// Nanoseconds since the Unix epoch, with the resolution of the system's clock; 0 if the machine's
 /// clock is before it.
-#[must_use]
 pub fn now_ns() -> u128 {
     since_epoch().as_nanos()
 }

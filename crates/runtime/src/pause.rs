@@ -31,7 +31,6 @@ impl Pause {
     }
 
     /// Whether there is a pause.
-    #[must_use]
     pub fn is_on(&self) -> bool {
         self.change(|held_up| held_up.is_some())
     }

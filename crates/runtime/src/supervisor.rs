@@ -8,7 +8,6 @@
 //! own uses [`catch`]. A lint (`clippy.toml`) rejects other spawns.
 
 use std::any::Any;
-use std::convert::Infallible;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind, panic_any};
@@ -38,7 +37,6 @@ macro_rules! tasks {
             pub const ALL: &[Self] = &[$(Self::$task),+];
 
             /// The task's name in logs.
-            #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$task => $name,)+
@@ -77,6 +75,10 @@ tasks! {
     Members = "members",
     /// Detects nodes that are incompatible with this one.
     ConflictDetector = "strangers",
+    /// Takes the barriers that default reads share.
+    ReadRounds = "read-rounds",
+    /// Leaves sentinels for the counters that lack a coordinator's batches.
+    Sentinels = "sentinels",
     /// Tracks the state of the log.
     LogState = "log-state",
     /// Records what the dashboard shows.
@@ -127,8 +129,8 @@ pub enum Ended {
     Failed(String),
 }
 
-impl From<Infallible> for Ended {
-    fn from(never: Infallible) -> Self {
+impl From<!> for Ended {
+    fn from(never: !) -> Self {
         match never {}
     }
 }
@@ -210,7 +212,6 @@ impl Supervisor {
 
     /// What pauses the tasks, as a process is paused.
     #[cfg(feature = "test-util")]
-    #[must_use]
     pub fn pause(&self) -> &crate::pause::Pause {
         &self.pause
     }
@@ -236,7 +237,6 @@ impl Supervisor {
     }
 
     /// Whether the node was told to stop.
-    #[must_use]
     pub fn is_leaving(&self) -> bool {
         self.leaving.load(Ordering::Relaxed)
     }
@@ -258,7 +258,6 @@ impl Supervisor {
     }
 
     /// The first unexpected end of a task, if there was one.
-    #[must_use]
     pub fn unasked(&self) -> Option<UnaskedEnd> {
         self.state.borrow().unasked.clone()
     }
@@ -424,7 +423,7 @@ mod tests {
     #[tokio::test]
     async fn who_is_aborted_was_asked_to_end() {
         let supervisor = Supervisor::default();
-        let task = supervisor.spawn(Task::Listener, std::future::pending::<Infallible>());
+        let task = supervisor.spawn(Task::Listener, std::future::pending::<!>());
         task.abort();
         assert!(task.await.expect_err("aborted").is_cancelled());
         assert_eq!(supervisor.unasked(), None);
@@ -437,7 +436,7 @@ mod tests {
         let task = supervisor.spawn(Task::Batcher, async { gave_up() });
         task.await.expect("joined");
         assert_eq!(supervisor.unasked(), None);
-        let task = supervisor.spawn(Task::Batcher, async { panic_any("oh") as Infallible });
+        let task = supervisor.spawn(Task::Batcher, async { panic_any("oh") as ! });
         task.await.expect("joined");
         assert!(supervisor.unasked().is_some());
     }

@@ -6,7 +6,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// Environment variable that selects [`Timers::SHORT`] in a debug build.
+/// Environment variable that selects the short timers in a debug build.
 pub const SHORT_VARIABLE: &str = "HEADCOUNT_TEST_SHORT_TIMERS";
 
 /// See the module documentation.
@@ -31,7 +31,7 @@ impl Timers {
     /// What users run with.
     pub const USUAL: Self = Self::new(60, 60);
     /// For tests that wait for partitions to move, or for a coordinator to be gone.
-    pub const SHORT: Self = Self::new(20, 22);
+    const SHORT: Self = Self::new(20, 22);
 
     const fn new(settled_s: u64, gone_s: u64) -> Self {
         const SILENT_S: u64 = 5;

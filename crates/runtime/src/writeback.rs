@@ -20,7 +20,6 @@ pub struct SyncingWriter {
 
 impl SyncingWriter {
     /// Writes to `file` at its present position.
-    #[must_use]
     pub fn new(file: File) -> Self {
         Self {
             file,
@@ -29,7 +28,6 @@ impl SyncingWriter {
     }
 
     /// The file, whose last bytes are not synced.
-    #[must_use]
     pub fn into_inner(self) -> File {
         self.file
     }

@@ -12,8 +12,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use headcount_model::plural::counted;
-use headcount_model::{KEYS_FILE, KEYS_MISSING_FILE, Partitioning, SECRET_FILE};
+use headcount_model::{KEYS_FILE, KEYS_MISSING_FILE, SECRET_FILE, SolePartition};
 
 use crate::StoreError;
 use crate::fs::dir_lock::{DirLock, LOCK, SharedHold};
@@ -49,8 +48,6 @@ pub struct ExpectedOwner {
     /// and to `cluster` if that is given. A directory that belongs to this counter already is
     /// opened normally. A missing directory is not created.
     pub adopt: bool,
-    /// The number of partitions of the cluster.
-    pub partitioning: Partitioning,
     /// The current time, in milliseconds since the Unix epoch: the creation time of a new
     /// directory.
     pub now_ms: u64,
@@ -59,7 +56,7 @@ pub struct ExpectedOwner {
 /// The identity that a data directory records.
 ///
 /// It is stored in the file `IDENTITY`, little-endian: magic `HCOUNTID`, version (u32, 1), cluster
-/// (u128), partitions (u16), created at (u64, Unix ms), whether the store was made (u8, 0 or 1),
+/// (u128), partitions (u16, 1), created at (u64, Unix ms), whether the store was made (u8, 0 or 1),
 /// the counter's name (u16 length in bytes, then UTF-8), CRC-32 (u32) of all preceding bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
@@ -67,8 +64,6 @@ pub struct Identity {
     pub cluster: u128,
     /// The counter's name.
     pub counter: String,
-    /// The number of partitions of the cluster.
-    pub partitioning: Partitioning,
     /// When the directory was created, in milliseconds since the Unix epoch.
     pub created_at_ms: u64,
     /// Whether a store was created in the directory. From then on, the store's files must exist.
@@ -119,7 +114,6 @@ impl DataDir {
             let identity = Identity {
                 cluster: expected.cluster.map_or_else(random_cluster, Ok)?,
                 counter: expected.counter.clone(),
-                partitioning: expected.partitioning,
                 created_at_ms: expected.now_ms,
                 store_made: false,
             };
@@ -198,7 +192,6 @@ impl DataDir {
     }
 
     /// The identity that the directory records.
-    #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -230,7 +223,6 @@ impl ReadOnlyDir {
     }
 
     /// The identity that the directory records.
-    #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -262,7 +254,7 @@ impl Identity {
             .map_err(|_| foreign(path, "the counter's name is longer than 65535 bytes"))?;
         let mut out = FORMAT.start();
         out.extend_from_slice(&self.cluster.to_le_bytes());
-        out.extend_from_slice(&self.partitioning.count().to_le_bytes());
+        out.extend_from_slice(&SolePartition::COUNT.to_le_bytes());
         out.extend_from_slice(&self.created_at_ms.to_le_bytes());
         out.push(u8::from(self.store_made));
         out.extend_from_slice(&name_bytes.to_le_bytes());
@@ -287,7 +279,7 @@ impl Identity {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut cursor = FORMAT.fields(bytes)?;
         let cluster = cursor.u128()?;
-        let partitioning = Partitioning::new(cursor.u16()?)?;
+        cursor.partition_count()?;
         let created_at_ms = cursor.u64()?;
         let store_made = cursor.bool()?;
         let name_bytes = usize::from(cursor.u16()?);
@@ -297,7 +289,6 @@ impl Identity {
         (cursor.remaining() == 0).then_some(Self {
             cluster,
             counter,
-            partitioning,
             created_at_ms,
             store_made,
         })
@@ -306,7 +297,6 @@ impl Identity {
     /// Decodes and encodes an identity, for the fuzz targets. `None` when the bytes are not an
     /// identity.
     #[cfg(feature = "test-util")]
-    #[must_use]
     pub fn again(bytes: &[u8]) -> Option<Vec<u8>> {
         let identity = Self::decode(bytes)?;
         identity.encode(Path::new(IDENTITY)).ok()
@@ -352,12 +342,6 @@ impl Identity {
         if let Some(ours) = expected.cluster.filter(|cluster| *cluster != self.cluster) {
             let its = self.cluster;
             let detail = format!("belongs to the cluster {its:032x}, not to {ours:032x}");
-            return Err(foreign(path, detail));
-        }
-        if self.partitioning != expected.partitioning {
-            let (its, ours) = (self.partitioning.count(), expected.partitioning.count());
-            let its = counted(its, "partition");
-            let detail = format!("was created for {its}, not for {ours}");
             return Err(foreign(path, detail));
         }
         Ok(())

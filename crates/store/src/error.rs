@@ -147,14 +147,12 @@ impl StoreError {
     }
 
     /// Whether the error is [`Full`](Self::Full).
-    #[must_use]
     pub fn is_full(&self) -> bool {
         matches!(self, Self::Full(_))
     }
 
     /// Advice to append to the message if this error ends a command. Empty if the message already
     /// says what to do.
-    #[must_use]
     pub fn remedy(&self) -> &'static str {
         match self {
             Self::Full(_) => "; free some space on that disk, or use another one, then try again",
@@ -164,7 +162,6 @@ impl StoreError {
 
     /// Converts [`Full`](Self::Full) to [`Io`](Self::Io), for a caller that cannot undo its
     /// changes, so that the store is poisoned.
-    #[must_use]
     pub(super) fn final_now(self) -> Self {
         match self {
             Self::Full(error) => Self::Io(error),

@@ -28,11 +28,12 @@ pub use error::StoreError;
 pub use fs::dir_lock::LOCK as LOCK_FILE;
 pub use fs::open_dir::make_dir;
 pub use state::committed_state::CommittedState;
+pub use state::epoch_file::ReadEpoch;
 pub use state::key::{KEY_BYTES, Key};
-pub use state::stored_position::{ReadEpoch, StoredPosition};
+pub use state::stored_position::StoredPosition;
 pub use state::tenants::TenantNumber;
 use state::write_batch::WriteBatch;
-use usage::{Scan, UsageOf};
+use usage::{MayContinue, Scan, UsageOf};
 #[cfg(feature = "test-util")]
 pub use util::hash::repeat_seeds;
 
@@ -41,10 +42,10 @@ use std::sync::Arc;
 use parking_lot::RwLockReadGuard;
 
 use headcount_model::{
-    AskedItems, BatchId, FoundItems, GroupName, Growth, ItemHash, KeptGeneration, MeterAnswer,
-    MeterQuestion, NewBits, Partition, PartitionCounts, Partitioning, Position, PurgeProgress,
-    TenantItems, TenantName, TenantRange, Verdict,
+    AskedItems, FoundItems, GroupName, Growth, ItemHash, MeterAnswer, MeterQuestion, NewBits,
+    PurgeProgress, TenantItems, TenantName, TenantRange,
 };
+use headcount_replication::{BatchId, KeptGeneration, Position, Verdict};
 
 /// Disk space and memory that a store uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -72,7 +73,7 @@ pub struct StoreStats {
 ///   after [`commit`](Self::commit) returns.
 /// - `commit` makes the write batch durable and visible atomically. It survives a crash of the
 ///   machine. A commit of an empty write batch costs nothing.
-/// - A tenant's count in a partition always equals the number of its ids there, less its voids.
+/// - A tenant's count always equals the number of its ids, less its voids.
 /// - Sightings are keys like ids, in groups of their own. They are in no count, list, total or
 ///   growth. The caller must insert a sighting's id in the same commit.
 /// - The same holds for voids. A voided id is in no count and no usage.
@@ -98,45 +99,34 @@ pub trait Store: Send + 'static {
     /// The handle that readers use.
     type Reader: StoreReader;
 
-    /// Inserts the `items` that are absent and returns their number. All must belong to
-    /// `partition`. Of duplicates within `items`, one counts. `marks` marks each item that was
-    /// absent, by its index among all `items`.
+    /// Inserts the `items` that are absent and returns their number. Of duplicates within `items`,
+    /// one counts. `marks` marks each item that was absent, by its index among all `items`.
     ///
     /// # Errors
     /// When the seen-set cannot be read, or when the store is poisoned.
     fn insert_all(
         &mut self,
-        partition: Partition,
         items: &[TenantItems],
         marks: Option<&mut NewBits>,
     ) -> Result<u64, StoreError>;
 
     /// Takes the readings of the last insert that may not take effect as sent, with the reasons.
-    fn take_misses(&mut self) -> Vec<(GroupName, ItemHash, headcount_model::Miss)> {
-        Vec::new()
-    }
+    fn take_misses(&mut self) -> Vec<(GroupName, ItemHash, headcount_model::Miss)>;
 
     /// Takes the number of corrections since the last call: inserted versions that changed or
     /// voided a known reading without a conflict.
-    fn take_corrections(&mut self) -> u64 {
-        0
-    }
+    fn take_corrections(&mut self) -> u64;
 
     /// Does the same as [`insert_all`](Self::insert_all) for one tenant.
     ///
     /// # Errors
     /// The same as those of `insert_all`.
-    fn insert(
-        &mut self,
-        partition: Partition,
-        group: &GroupName,
-        hashes: &[ItemHash],
-    ) -> Result<u64, StoreError> {
+    fn insert(&mut self, group: &GroupName, hashes: &[ItemHash]) -> Result<u64, StoreError> {
         let items = TenantItems {
             tenant: group.clone(),
             hashes: hashes.iter().copied().collect(),
         };
-        self.insert_all(partition, &[items], None)
+        self.insert_all(&[items], None)
     }
 
     /// Checks a batch against the position, including staged records. If the position cannot be
@@ -164,8 +154,8 @@ pub trait Store: Send + 'static {
     /// When the store is poisoned.
     fn begin_ingest(&mut self) -> Result<(), StoreError>;
 
-    /// Adds keys of `group`, of any partitions, to the open ingest. Memory use is bounded. Keys
-    /// may come in any order, repeatedly, and may already be in the store.
+    /// Adds keys of `group` to the open ingest. Memory use is bounded. Keys may come in any order,
+    /// repeatedly, and may already be in the store.
     ///
     /// # Errors
     /// [`StoreError::NoIngest`] when no ingest is open; other errors when the keys cannot be
@@ -213,13 +203,7 @@ pub trait Store: Send + 'static {
     /// # Errors
     /// [`StoreError::Full`], with the number of bytes missing; any other error when a write or
     /// flush failed.
-    fn purge(&mut self, reopen: Option<&TenantName>) -> Result<(), StoreError> {
-        let _ = reopen;
-        let unsupported = std::io::ErrorKind::Unsupported.into();
-        Err(StoreError::io("purge", std::path::Path::new("this store"))(
-            unsupported,
-        ))
-    }
+    fn purge(&mut self, reopen: Option<&TenantName>) -> Result<(), StoreError>;
 
     /// Like [`purge`](Self::purge), and also removes the versions of readings that count in no
     /// meter, with the id texts of voided readings. No answer changes.
@@ -239,9 +223,7 @@ pub trait Store: Send + 'static {
 
     /// The reason why commits are refused while there is no space on the disk. `None` as soon as
     /// there is space; the store checks this in the background.
-    fn full(&self) -> Option<String> {
-        None
-    }
+    fn full(&self) -> Option<String>;
 
     /// Makes a handle for readers.
     fn reader(&self) -> Self::Reader;
@@ -254,18 +236,18 @@ pub trait Store: Send + 'static {
     fn close(self) -> Result<(), StoreError>;
 }
 
-/// A tenant with its counts, one for each partition in order.
-pub type TenantCounts = (TenantName, PartitionCounts);
+/// A tenant with its count.
+pub type TenantCount = (TenantName, u64);
 
-/// A group of any kind with the numbers of its keys, one for each partition in order.
-pub type GroupCounts = (GroupName, PartitionCounts);
+/// A group of any kind with the number of its keys.
+pub type GroupCount = (GroupName, u64);
 
 /// All keys of one commit, ascending by group, then by hash. A group with many keys comes in
 /// several parts. An error ends the iterator.
 pub type AllItems = Box<dyn Iterator<Item = Result<TenantItems, StoreError>> + Send>;
 
 /// All groups of one commit with their stored counts, ascending. An error ends the iterator.
-pub type AllCounts = Box<dyn Iterator<Item = Result<GroupCounts, StoreError>> + Send>;
+pub type AllCounts = Box<dyn Iterator<Item = Result<GroupCount, StoreError>> + Send>;
 
 /// A consistent copy of one committed state with its items. The store can be changed while it is
 /// read.
@@ -319,8 +301,6 @@ pub enum PendingRead<T> {
     OnDisk(Box<dyn FnOnce() -> Result<T, StoreError> + Send>),
 }
 
-pub use PendingRead as Reading;
-
 impl<T> From<Result<T, StoreError>> for PendingRead<T> {
     fn from(read: Result<T, StoreError>) -> Self {
         read.map_or_else(Self::Failed, Self::Known)
@@ -349,7 +329,7 @@ impl<T: Send + 'static> PendingRead<T> {
     }
 
     /// Combines two reads of the same commit.
-    pub fn zip_with<U: Send + 'static, V>(
+    pub(crate) fn zip_with<U: Send + 'static, V>(
         self,
         other: PendingRead<U>,
         combine: impl FnOnce(T, U) -> V + Send + 'static,
@@ -385,16 +365,13 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         hash: &ItemHash,
     ) -> PendingRead<bool>;
 
-    /// Like [`look_up`](Self::look_up), but for whether an id is voided. A reader without support
-    /// for voids returns `false`.
+    /// Like [`look_up`](Self::look_up), but for whether an id is voided.
     fn look_up_void(
         &self,
-        _committed: &RwLockReadGuard<'_, CommittedState>,
-        _tenant: &TenantName,
-        _hash: &ItemHash,
-    ) -> PendingRead<bool> {
-        PendingRead::Known(false)
-    }
+        committed: &RwLockReadGuard<'_, CommittedState>,
+        tenant: &TenantName,
+        hash: &ItemHash,
+    ) -> PendingRead<bool>;
 
     /// Begins to look up whether an id counts, and whether it is voided.
     fn look_up_both(
@@ -408,39 +385,32 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         counts.zip_with(is_voided, |counts, is_voided| (counts, is_voided))
     }
 
-    /// Begins to look up many items with their events, as [`usage`](Self::usage) does. A reader
-    /// without support for that fails.
+    /// Begins to look up many items with their events, as [`usage`](Self::usage) does.
     fn look_up_many(
         &self,
-        _committed: &RwLockReadGuard<'_, CommittedState>,
-        _asked: &AskedItems,
-    ) -> PendingRead<Scan<FoundItems>> {
-        let failed = StoreError::io("look up items in", std::path::Path::new("this store"));
-        PendingRead::Failed(failed(std::io::ErrorKind::Unsupported.into()))
-    }
+        committed: &RwLockReadGuard<'_, CommittedState>,
+        asked: &AskedItems,
+    ) -> PendingRead<Scan<FoundItems>>;
 
     /// The progress of the last [purge](Store::purge). Must not be called while a
     /// [`committed`](Self::committed) is held.
-    fn purge_progress(&self) -> PurgeProgress {
-        PurgeProgress::default()
-    }
+    fn purge_progress(&self) -> PurgeProgress;
 
     /// Begins to read the counts of `tenants` in the commit of `committed`, a guard that this
-    /// reader returned. An unknown tenant has zeros. Counts that were read shortly before are in
-    /// memory.
+    /// reader returned. An unknown tenant has 0. Counts that were read lately are in memory.
     fn counts(
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         tenants: &[TenantName],
-    ) -> PendingRead<Vec<PartitionCounts>>;
+    ) -> PendingRead<Vec<u64>>;
 
     /// Begins to list the tenants of `range` in the commit of `committed`, a guard that this reader
-    /// returned. A tenant with only readings has zero counts.
+    /// returned. A tenant with only readings has the count 0.
     fn list(
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         range: &TenantRange,
-    ) -> PendingRead<Vec<TenantCounts>>;
+    ) -> PendingRead<Vec<TenantCount>>;
 
     /// Begins to read the usage of tenants in the commit of `committed`, a guard that this reader
     /// returned. The read itself is short: a long scan is returned for the caller to run. Counting
@@ -451,26 +421,15 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         asked: &UsageOf,
     ) -> PendingRead<Scan>;
 
-    /// Begins to answer a query about readings, as [`usage`](Self::usage) does. A reader without
-    /// support for readings returns an empty result.
+    /// Begins to answer a query about readings, as [`usage`](Self::usage) does. A read that
+    /// turns out to be long continues while `may_continue` allows it. Only otherwise is it returned
+    /// as a long scan, which starts again.
     fn meters(
-        &self,
-        _committed: &RwLockReadGuard<'_, CommittedState>,
-        _question: &MeterQuestion,
-    ) -> PendingRead<Scan<MeterAnswer>> {
-        PendingRead::Known(Scan::Done(MeterAnswer::default()))
-    }
-
-    /// Like [`meters`](Self::meters), but a read that turns out to be long continues while the
-    /// caller allows it. Only otherwise is it returned as a long scan, which starts again.
-    fn meters_continuing(
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         question: &MeterQuestion,
-        _may_continue: usage::MayContinue,
-    ) -> PendingRead<Scan<MeterAnswer>> {
-        self.meters(committed, question)
-    }
+        may_continue: MayContinue,
+    ) -> PendingRead<Scan<MeterAnswer>>;
 
     /// Begins to read from a position of this store, whose cold epochs are on disk. Must not be
     /// called while a [`committed`](Self::committed) is held.
@@ -482,13 +441,13 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         read(&position).into()
     }
 
-    /// Returns the count of a tenant in the last commit, over all partitions. May read from disk.
+    /// Returns the count of a tenant in the last commit. May read from disk.
     ///
     /// # Errors
     /// When the disk cannot be read.
     fn count(&self, tenant: &TenantName) -> Result<u64, StoreError> {
         let counts = self.counts(&self.committed(), std::slice::from_ref(tenant));
-        Ok(counts.finish()?.iter().flatten().sum())
+        Ok(counts.finish()?.iter().sum())
     }
 
     /// Returns whether the item is in the last commit. May read from disk.
@@ -514,25 +473,6 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
     fn stats(&self) -> StoreStats;
 
     /// The `limit` tenants to which the commits of the last minutes added most items. Ingested
-    /// items are not new. Must not be called while a [`committed`](Self::committed) is held. A
-    /// reader that does not know them returns none.
-    fn growth(&self, limit: usize) -> Growth {
-        let _ = limit;
-        Growth::default()
-    }
-}
-
-/// The parameters with which a store is created.
-#[derive(Debug, Clone, Copy)]
-pub struct StoreShape {
-    /// The number of partitions of the cluster.
-    pub partitioning: Partitioning,
-}
-
-impl StoreShape {
-    /// Makes an empty committed state of this shape.
-    #[must_use]
-    pub fn empty_state(self) -> CommittedState {
-        CommittedState::new(self.partitioning)
-    }
+    /// items are not new. Must not be called while a [`committed`](Self::committed) is held.
+    fn growth(&self, limit: usize) -> Growth;
 }

@@ -15,10 +15,11 @@ use hashbrown::HashSet;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use headcount_model::{
-    BatchId, GroupKind, GroupName, Growth, Horizon, ItemHash, KeptGeneration, Measure, MeterAnswer,
-    MeterQuestion, Miss, NewBits, Partition, PartitionCounts, Position, Shape, TenantItems,
-    TenantName, TenantRange, Usage, Verdict,
+    AskedItems, FoundItems, GroupKind, GroupName, Growth, Horizon, ItemHash, Measure, MeterAnswer,
+    MeterQuestion, Miss, NewBits, PurgeProgress, TenantItems, TenantName, TenantRange, Usage,
+    UsageKind,
 };
+use headcount_replication::{BatchId, KeptGeneration, Position, Verdict};
 
 use crate::disk::chunk::record::{Change, Record};
 use crate::disk::memtable::meters::Meters;
@@ -28,11 +29,11 @@ use crate::disk::meters::staged::is_correction;
 use crate::disk::totals::cache::TotalsCache;
 use crate::state::growth_sample::GrowthSample;
 use crate::state::key_totals::KeyTotals;
-use crate::state::tenants::{Tenants, TenantsCopy, take_off};
-use crate::usage::{Scan, UsageOf};
+use crate::state::tenants::{Tenants, TenantsCopy};
+use crate::usage::{MayContinue, Scan, UsageOf};
 use crate::{
     AllCounts, CommittedState, KEY_BYTES, Key, PendingRead, Snapshot, Store, StoreError,
-    StoreReader, StoreShape, StoreStats, TenantCounts, WriteBatch,
+    StoreReader, StoreStats, TenantCount, WriteBatch,
 };
 
 /// Maximum number of items of a tenant that a snapshot returns at once.
@@ -91,14 +92,14 @@ impl Items {
     }
 
     /// The ids of a tenant, less its voids.
-    fn counts(&self, tenant: &TenantName) -> PartitionCounts {
-        let [mut ids, voids] = [&**tenant, &tenant.voids()].map(|group| {
-            let mut counts = self.tenants.partitioning().zeros();
-            self.tenants.add_to(&mut counts, group.as_str());
-            counts
-        });
-        take_off(&mut ids, &voids);
-        ids
+    fn count(&self, tenant: &TenantName) -> u64 {
+        self.keys_in(tenant)
+            .saturating_sub(self.keys_in(&tenant.voids()))
+    }
+
+    fn keys_in(&self, group: &GroupName) -> u64 {
+        let number = self.tenants.number(group.as_str());
+        number.map_or(0, |number| self.tenants.count_of(number))
     }
 
     /// Removes the keys of some groups. Returns the totals of the others. No key may be staged.
@@ -107,7 +108,7 @@ impl Items {
             .sorted()
             .into_iter()
             .filter(|group| !is_gone(&group.tenant));
-        self.tenants = Tenants::with_capacity(0, self.tenants.partitioning());
+        self.tenants = Tenants::with_capacity(0);
         self.keys.clear();
         self.readings.retain(|(tenant, _), _| !is_gone(tenant));
         for group in kept {
@@ -140,10 +141,10 @@ impl Items {
         let Self { tenants, keys, .. } = self;
         let number = tenants.number(group.as_str());
         let number = number.unwrap_or_else(|| tenants.add(group.clone()));
-        let (of_tenant, before) = (tenants.partitioning().of_tenant(group.as_str()), keys.len());
+        let before = keys.len();
         for hash in hashes {
             if keys.insert(Key::new(number, hash)) {
-                tenants.count(number, of_tenant.of(hash), 1);
+                tenants.count(number, 1);
             }
         }
         (keys.len() - before) as u64
@@ -162,8 +163,8 @@ impl Items {
     ) -> Usage {
         let mut usage = Usage::none_in(period, *shape);
         let read = match shape {
-            Shape::Cohorts => period.read_by(Measure::New),
-            Shape::Plain | Shape::Rolling(_) => period.read_by(*measure),
+            UsageKind::Cohorts => period.read_by(Measure::New),
+            UsageKind::Plain | UsageKind::Rolling(_) => period.read_by(*measure),
         };
         let mut places = BTreeMap::<ItemHash, BTreeSet<usize>>::new();
         for key in &self.keys {
@@ -187,7 +188,7 @@ impl Items {
             let cohort = |first| (first..=last).map(move |at| is_new(first) && has(at, at));
             let counted = match (measure, shape) {
                 (Measure::New, _) => Vec::from_iter((1..=last).map(is_new)),
-                (_, Shape::Cohorts) => (1..=last).flat_map(cohort).collect(),
+                (_, UsageKind::Cohorts) => (1..=last).flat_map(cohort).collect(),
                 _ => (window..=last).map(|at| has(at + 1 - window, at)).collect(),
             };
             usage.total += u64::from(has(window, last));
@@ -214,15 +215,13 @@ impl Items {
     }
 }
 
-impl MemoryStore {
-    /// Makes an empty store.
-    #[must_use]
-    pub fn new(shape: StoreShape) -> Self {
+impl Default for MemoryStore {
+    fn default() -> Self {
         Self {
             shared: Arc::new(Shared {
-                committed: RwLock::new(shape.empty_state()),
+                committed: RwLock::new(CommittedState::default()),
                 items: RwLock::new(Items {
-                    tenants: Tenants::with_capacity(0, shape.partitioning),
+                    tenants: Tenants::with_capacity(0),
                     keys: HashSet::new(),
                     readings: BTreeMap::new(),
                 }),
@@ -238,17 +237,17 @@ impl MemoryStore {
             is_full: Arc::default(),
         }
     }
+}
 
+impl MemoryStore {
     /// Simulates a restart after a kill: a new store with the last commit of `reader`. Later writes
     /// to the old store do not affect the new store.
-    #[must_use]
-    pub fn after_kill(reader: &MemoryReader) -> Self {
+    #[cfg(test)]
+    pub(crate) fn after_kill(reader: &MemoryReader) -> Self {
         let mut committed = reader.committed().clone();
         committed.begin_incarnation();
         let position = committed.position().live().clone();
-        let store = Self::new(StoreShape {
-            partitioning: committed.partitioning(),
-        });
+        let store = Self::default();
         let items = reader.shared.items.read();
         *store.shared.items.write() = Items {
             tenants: items.tenants.copy().into(),
@@ -262,7 +261,6 @@ impl MemoryStore {
     }
 
     /// A flag that makes commits fail with [`StoreError::Full`] while it is set.
-    #[must_use]
     pub fn fullness(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.is_full)
     }
@@ -282,14 +280,12 @@ impl Store for MemoryStore {
 
     fn insert_all(
         &mut self,
-        _: Partition,
         items: &[TenantItems],
         mut marks: Option<&mut NewBits>,
     ) -> Result<u64, StoreError> {
         let erased = Arc::clone(self.shared.committed.read().erased());
         let horizon = self.shared.committed.read().horizon();
         let known = self.shared.items.read();
-        let partitioning = known.tenants.partitioning();
         let (mut added, mut place) = (0, 0);
         self.misses.clear();
         for items in items {
@@ -321,7 +317,6 @@ impl Store for MemoryStore {
                 continue;
             }
             let committed = known.tenants.number(items.tenant.as_str());
-            let of_tenant = partitioning.of_tenant(items.tenant.as_str());
             for hash in &items.hashes {
                 let is_in = |number| known.keys.contains(&Key::new(number, hash));
                 if !committed.is_some_and(is_in) {
@@ -330,7 +325,7 @@ impl Store for MemoryStore {
                         None => self.staged.number_or_new(&known.tenants, &items.tenant)?,
                     };
                     if self.staged_keys.insert(Key::new(number, hash)) {
-                        self.staged.add(number, of_tenant.of(hash), 1);
+                        self.staged.add(number, 1);
                         added += 1;
                         if let Some(marks) = &mut marks {
                             marks.mark(place);
@@ -489,28 +484,38 @@ impl StoreReader for MemoryReader {
         PendingRead::Known(self.shared.items.read().has(&tenant.voids(), hash))
     }
 
+    fn look_up_many(
+        &self,
+        _: &RwLockReadGuard<'_, CommittedState>,
+        _: &AskedItems,
+    ) -> PendingRead<Scan<FoundItems>> {
+        let failed = StoreError::io("look up items in", std::path::Path::new("this store"));
+        PendingRead::Failed(failed(std::io::ErrorKind::Unsupported.into()))
+    }
+
+    /// A purge in memory ends before it returns.
+    fn purge_progress(&self) -> PurgeProgress {
+        PurgeProgress::default()
+    }
+
     fn counts(
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         tenants: &[TenantName],
-    ) -> PendingRead<Vec<PartitionCounts>> {
+    ) -> PendingRead<Vec<u64>> {
         let items = self.shared.items.read();
-        if committed.voids() > 0 {
-            return PendingRead::Known(tenants.iter().map(|tenant| items.counts(tenant)).collect());
-        }
-        let counts = tenants.iter().map(|tenant| {
-            let mut counts = committed.partitioning().zeros();
-            items.tenants.add_to(&mut counts, tenant.as_str());
-            counts
-        });
-        PendingRead::Known(counts.collect())
+        let count = |tenant: &TenantName| match committed.voids() {
+            0 => items.keys_in(tenant),
+            _ => items.count(tenant),
+        };
+        PendingRead::Known(tenants.iter().map(count).collect())
     }
 
     fn list(
         &self,
         _: &RwLockReadGuard<'_, CommittedState>,
         range: &TenantRange,
-    ) -> PendingRead<Vec<TenantCounts>> {
+    ) -> PendingRead<Vec<TenantCount>> {
         let items = self.shared.items.read();
         let is_before = |name: &str| range.begins_after(name);
         let mut listed = items.tenants.list(is_before, usize::MAX);
@@ -518,14 +523,14 @@ impl StoreReader for MemoryReader {
         let tenants = listed
             .into_iter()
             .filter_map(|(name, _)| name.into_tenant());
-        let tenants = tenants.map(|name| (name.clone(), items.counts(&name)));
-        let shown = tenants.filter(|(_, counts)| counts.iter().any(|count| *count > 0));
+        let tenants = tenants.map(|name| (name.clone(), items.count(&name)));
+        let shown = tenants.filter(|(_, count)| *count > 0);
         let metered = items.readings.keys().map(|(tenant, _)| tenant);
         let metered = metered.filter(|tenant| {
             !is_before(tenant.as_str()) && tenant.as_str().starts_with(&range.prefix)
         });
         let all = BTreeMap::from_iter(
-            shown.chain(metered.map(|tenant| (tenant.clone(), items.counts(tenant)))),
+            shown.chain(metered.map(|tenant| (tenant.clone(), items.count(tenant)))),
         );
         PendingRead::Known(all.into_iter().take(range.limit).collect())
     }
@@ -534,6 +539,7 @@ impl StoreReader for MemoryReader {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         question: &MeterQuestion,
+        _: MayContinue,
     ) -> PendingRead<Scan<MeterAnswer>> {
         let mut begun = Begun::new(question.clone(), committed);
         if let MeterQuestion::Totals(_) = question {

@@ -25,7 +25,8 @@ use crate::data_dir::{DataDir, Identity, open_ours};
 use crate::fs::open_dir::Access;
 use crate::fs::vfs::Files;
 use crate::util::bytes::{Cursor, Format, append_checksum};
-use headcount_model::{Epoch, Origin, Partition, Partitioning, Restored, ServiceId};
+use headcount_model::{Partition, Partitioning};
+use headcount_replication::{Epoch, Origin, Restored, ServiceId};
 
 pub(crate) const NAME: &str = "ORIGIN";
 const FORMAT: Format = Format {
@@ -63,7 +64,6 @@ fn format_of(needs_keys: bool) -> &'static Format {
 }
 
 /// The bytes of the file.
-#[must_use]
 pub fn encode(OriginFile { origin, needs_keys }: &OriginFile) -> Vec<u8> {
     let mut out = format_of(*needs_keys).start();
     out.extend(origin.partition.0.to_le_bytes());
@@ -83,7 +83,6 @@ pub fn encode(OriginFile { origin, needs_keys }: &OriginFile) -> Vec<u8> {
 }
 
 /// Decodes the origin at the start of `bytes`. Returns it and the remaining bytes.
-#[must_use]
 pub fn split(bytes: &[u8]) -> Option<(OriginFile, &[u8])> {
     let needs_keys = bytes.starts_with(&WITH_KEYS.start());
     let mut cursor = Cursor::new(bytes.strip_prefix(&*format_of(needs_keys).start())?);

@@ -6,22 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::StoreError;
-use headcount_model::{Measure, Period, Shape, TenantName, Usage};
-
-/// The most tenants of one scan.
-pub const SCANNED_TENANTS_MAX: usize = u16::MAX as usize;
+use headcount_model::{Measure, Period, TenantName, Usage, UsageKind};
 
 /// A usage query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsageOf {
-    /// The tenants: ascending, each once, at most [`SCANNED_TENANTS_MAX`].
+    /// The tenants: ascending, each once, at most 65,535.
     pub tenants: Vec<TenantName>,
     /// The buckets.
     pub period: Period,
     /// Which ids the buckets count.
     pub measure: Measure,
-    /// Which counts to return. It must [suit](Shape::suits) the period and the measure.
-    pub shape: Shape,
+    /// Which counts to return. It must [suit](UsageKind::suits) the period and the measure.
+    pub shape: UsageKind,
 }
 
 /// Runs a long scan. Returns `None` early once the cancellation flag is set.

@@ -5,7 +5,7 @@
 //! are wrong.
 
 use crate::util::hash::{STORED_SEEDS, fold, name_hash};
-use crate::{GroupCounts, Snapshot, StoreError, StoreReader};
+use crate::{GroupCount, Snapshot, StoreError, StoreReader};
 use headcount_model::{GroupKind, GroupName, Horizon, Partition, Partitioning, TenantItems};
 
 /// A tenant with a stored count that is not the number of its stored items.
@@ -13,7 +13,7 @@ use headcount_model::{GroupKind, GroupName, Horizon, Partition, Partitioning, Te
 pub struct Difference {
     /// The name of the group. Use [`GroupName::tenant`] to get its tenant.
     pub tenant: GroupName,
-    /// The stored count, over all partitions.
+    /// The stored count.
     pub stored: u64,
     /// The number of stored items.
     pub recounted: u64,
@@ -58,7 +58,6 @@ pub struct Recount {
 
 impl Recount {
     /// Whether nothing is wrong.
-    #[must_use]
     pub fn is_right(&self) -> bool {
         self.differences.is_empty()
             && self.misplaced == 0
@@ -67,7 +66,6 @@ impl Recount {
     }
 
     /// Number of keys of all kinds that were read.
-    #[must_use]
     pub fn keys(&self) -> u64 {
         self.ids + self.reading_ids + self.sightings + self.voids + self.marks + self.horizons
     }
@@ -135,7 +133,6 @@ pub fn recount_part(
     let mut report = Recount::default();
     let second_pass = (committed.reading_ids() > 0).then(|| (reader.snapshot()?.counts)());
     let mut tenants = TenantTally::new(second_pass.transpose()?.into_iter().flatten());
-    let partitioning = committed.partitioning();
     let mut next_items = items.next().transpose()?;
     let mut stored = counts.next().transpose()?;
     while next_items.is_some() || stored.is_some() {
@@ -145,25 +142,23 @@ pub fn recount_part(
         let Some(group) = of_items.into_iter().chain(of_counts).min().cloned() else {
             break;
         };
-        let mut recounted = vec![0; usize::from(partitioning.count())];
+        let mut recounted = 0;
         while let Some(keys) = next_items.take_if(|items| items.tenant == group) {
             report.add(&keys, part);
-            count(&keys, partitioning, &mut recounted);
+            recounted += keys.hashes.len() as u64;
             next_items = items.next().transpose()?;
         }
-        let mut known = vec![0; recounted.len()];
-        if let Some((_, counts_of_it)) =
-            stored.take_if(|(known, _): &mut GroupCounts| *known == group)
-        {
-            known = counts_of_it.into_vec();
+        let mut known = 0;
+        if let Some((_, count)) = stored.take_if(|(known, _): &mut GroupCount| *known == group) {
+            known = count;
             stored = counts.next().transpose()?;
         }
         report.tenants += u64::from(tenants.is_new(&group)?);
         if known != recounted {
             report.differences.push(Difference {
                 tenant: group,
-                stored: known.iter().sum(),
-                recounted: recounted.iter().sum(),
+                stored: known,
+                recounted,
             });
         }
     }
@@ -182,7 +177,7 @@ pub(crate) struct TenantTally<I> {
     has_readings: bool,
 }
 
-impl<I: Iterator<Item = Result<GroupCounts, StoreError>>> TenantTally<I> {
+impl<I: Iterator<Item = Result<GroupCount, StoreError>>> TenantTally<I> {
     pub(crate) fn new(second_pass: I) -> Self {
         Self {
             second_pass,
@@ -207,16 +202,6 @@ impl<I: Iterator<Item = Result<GroupCounts, StoreError>>> TenantTally<I> {
             self.reached = Some(next);
         }
         Ok(self.reached != readings)
-    }
-}
-
-fn count(items: &TenantItems, partitioning: Partitioning, counts: &mut [u64]) {
-    let of_tenant = partitioning.of_tenant(items.tenant.as_str());
-    for hash in &items.hashes {
-        let partition = of_tenant.of(hash);
-        if let Some(count) = counts.get_mut(usize::from(partition.0)) {
-            *count += 1;
-        }
     }
 }
 

@@ -9,7 +9,7 @@ use tracing::{Instrument, Span};
 
 /// The kind of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+enum Kind {
     /// A value that only increases.
     Counter,
     /// A value that increases and decreases.
@@ -20,15 +20,15 @@ pub enum Kind {
 
 /// The declaration of a metric.
 #[derive(Debug, Clone, Copy)]
-pub struct Metric {
+struct Metric {
     /// Its name.
-    pub name: &'static str,
+    name: &'static str,
     /// Its kind.
-    pub kind: Kind,
+    kind: Kind,
     /// The names of its labels.
-    pub labels: &'static [&'static str],
+    labels: &'static [&'static str],
     /// Its help text.
-    pub help: &'static str,
+    help: &'static str,
 }
 
 /// Declares metrics: each name as a constant, and all metrics in [`ALL`].
@@ -37,7 +37,7 @@ macro_rules! metrics {
         $(#[doc = $help] pub const $constant: &str = $name;)*
 
         /// All metrics.
-        pub const ALL: &[Metric] = &[$(Metric {
+        const ALL: &[Metric] = &[$(Metric {
             name: $name,
             kind: Kind::$kind,
             labels: &[$($label),*],
@@ -184,7 +184,7 @@ metrics! {
     COUNTER_ITEMS: Gauge "headcount_counter_items" ["counter"],
         "Items of the counter";
     COUNTER_READINGS: Gauge "headcount_counter_readings" ["counter"],
-        "Readings of the counter, including voided readings; absent if it runs an old release";
+        "Readings of the counter, including voided readings";
     COUNTER_EPOCHS: Gauge "headcount_counter_epochs" ["counter"],
         "Epochs in the counter's position";
     COUNTER_HOLES: Gauge "headcount_counter_holes" ["counter"],
@@ -203,58 +203,15 @@ metrics! {
         "Whether `GET /counters` warns about the members or policies of the counter's queue";
     BUILD_INFO: Gauge "headcount_build_info" ["version"],
         "The release, as a label; the value is always 1";
-    POSTS_REFUSED: Counter "headcount_posts_refused_total" ["reason"],
-        "Deprecated: use `headcount_posts_rejected_total`";
-    UNAUTHORIZED: Counter "headcount_http_unauthorized_total" [],
-        "Deprecated: use `headcount_http_requests_unauthorized_total`";
-    CONFIRMS_LOST: Counter "headcount_confirms_lost_total" [],
-        "Deprecated: use `headcount_confirms_timed_out_total`";
-    SNAPSHOTS_UNITED: Counter "headcount_snapshots_united_total" [],
-        "Deprecated: use `headcount_snapshots_ingested_total`";
-    QUEUE_MESSAGES: Gauge "headcount_queue_messages" ["counter"],
-        "Deprecated: use `headcount_counter_queue_messages`";
-    COUNTER_SEEN_AGO: Gauge "headcount_counter_seen_ago_seconds" ["counter"],
-        "Deprecated: use `headcount_counter_last_announcement_timestamp_seconds`, which is a time";
-    COUNTER_REDELIVERIES: Gauge "headcount_counter_redeliveries" ["counter"],
-        "Deprecated: use `headcount_batches_skipped_total` of the counter itself";
-    COUNTER_SNAPSHOTS: Gauge "headcount_counter_snapshots" ["counter"],
-        "Deprecated: use `headcount_snapshots_ingested_total` of the counter itself";
-    COUNTER_FORKS: Gauge "headcount_counter_forks" ["counter"],
-        "Deprecated: use `headcount_forks_total` of the counter itself";
 }
 
-/// Metrics that are also served under a former name, which alerts may still use.
-const FORMER_NAMES: [(&str, &str); 5] = [
-    (POSTS_REJECTED, POSTS_REFUSED),
-    (REQUESTS_UNAUTHORIZED, UNAUTHORIZED),
-    (CONFIRMS_TIMED_OUT, CONFIRMS_LOST),
-    (SNAPSHOTS_INGESTED, SNAPSHOTS_UNITED),
-    (COUNTER_QUEUE_MESSAGES, QUEUE_MESSAGES),
-];
-
 /// The lines `HELP` and `TYPE` of a metric that the recorder does not render.
-#[must_use]
 pub fn heading(name: &str) -> String {
     let declared = ALL.iter().find(|metric| metric.name == name);
     declared.map_or_else(String::new, |Metric { kind, help, .. }| {
         let kind = format!("{kind:?}").to_lowercase();
         format!("# HELP {name} {help}\n# TYPE {name} {kind}\n")
     })
-}
-
-/// Repeats the samples of renamed metrics under their former names. Copies can't differ, and cost
-/// nothing where events are counted.
-#[must_use]
-pub fn with_former_names(mut rendered: String) -> String {
-    for (name, former) in FORMER_NAMES {
-        let rests = rendered.lines().filter_map(|line| line.strip_prefix(name));
-        let samples = rests.filter(|rest| rest.starts_with([' ', '{']));
-        let copies: String = samples.flat_map(|rest| [former, rest, "\n"]).collect();
-        if !copies.is_empty() {
-            rendered.extend([heading(former).as_str(), &copies, "\n"]);
-        }
-    }
-    rendered
 }
 
 /// The longest wait that a setting allows, in seconds. The histograms of durations reach it.
@@ -286,8 +243,7 @@ pub const SECONDS_BUCKETS: [f64; 20] = [
 
 /// Describes all metrics to the installed recorder.
 pub fn describe() {
-    let is_copy = |name| FORMER_NAMES.iter().any(|&(_, former)| former == name);
-    for metric in ALL.iter().filter(|metric| !is_copy(metric.name)) {
+    for metric in ALL {
         match metric.kind {
             Kind::Counter => {
                 metrics::describe_counter!(metric.name, metric.help);
@@ -310,7 +266,6 @@ pub struct GaugeShare {
 
 impl GaugeShare {
     /// A share of the gauge `name`, of 0.
-    #[must_use]
     pub fn of(name: &'static str) -> Self {
         let gauge = metrics::gauge!(name);
         // Makes the gauge appear.

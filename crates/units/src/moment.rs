@@ -10,7 +10,6 @@ const UNIX_EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// Parses `2027-06-01`, which is the beginning of that day, or `2027-06-01T12:30:00+02:00`, where
 /// seconds and offset may be missing. Returns whole seconds since the Unix epoch.
-#[must_use]
 pub fn moment(text: &str) -> Option<i64> {
     // jiff also accepts `20270601`, which could be a duration without its unit, and a suffix such
     // as `[Europe/Berlin]`, which would be ignored here.

@@ -4,21 +4,23 @@
 
 use std::io;
 use std::path::Path;
-use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::json;
 
-use crate::cli::client::retry::{Retry, RetryArgs, warn};
+use crate::cli::client::retry::warn;
 use crate::cli::output::print::{print, print_error, print_json, write_output};
 use crate::cli::output::progress::Progress;
 use crate::cli::{BackupArgs, RestoreArgs};
-pub(crate) use crate::node::date;
-use crate::node::{self, BackupSummary, Cause, Copied, CopyError, TornBackup};
+use crate::config::flags_of;
+use crate::node::BackupSummary;
+use headcount_backup::{Cause, Copied, CopyError, ForCounter, TornBackup, back_up, back_up_to};
 use headcount_calendar::UtcTime;
-use headcount_client::ClientError;
-use headcount_model::Horizon;
+use headcount_client::{ClientError, Retries};
+use headcount_data_dir::consistency::date;
+use headcount_data_dir::partition_dirs::whole_of;
 use headcount_model::plural::counted;
+use headcount_model::{Horizon, shell_word};
 
 /// The path argument that selects standard input or standard output.
 const STREAM: &str = "-";
@@ -67,16 +69,7 @@ const NICE: i32 = 19;
 ///
 /// # Errors
 /// The node refuses, the connection breaks, or the backup can't be written.
-pub async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
-    let retry_for_s = Duration::ZERO;
-    backup_retrying(args, RetryArgs { retry_for_s }).await
-}
-
-/// Does the same as [`backup`], and continues a backup into a directory after an outage.
-pub(crate) async fn backup_retrying(
-    args: &BackupArgs,
-    retry: RetryArgs,
-) -> Result<bool, CopyError> {
+pub(crate) async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
     // Yield the CPU to a service on the same machine. A failure only slows that service's clients.
     let _ = rustix::process::setpriority_process(None, NICE);
     let secret = args.secret.cluster_secret_file.as_ref();
@@ -88,7 +81,7 @@ pub(crate) async fn backup_retrying(
             bytes: 0,
             progress: &progress,
         };
-        let streaming = node::back_up_to(from, secret, args.rate, &mut output);
+        let streaming = back_up_to(from, secret, args.rate, &mut output);
         let bytes = progress.during(streaming).await?;
         progress.clear();
         // Standard output has the backup.
@@ -99,9 +92,7 @@ pub(crate) async fn backup_retrying(
         }
         return Ok(true);
     }
-    let copied = progress
-        .during(into_directory(args, retry, &progress))
-        .await?;
+    let copied = progress.during(into_directory(args, &progress)).await?;
     progress.clear();
     let summary = copied.total();
     let what = match copied.stores.len() {
@@ -146,12 +137,8 @@ impl io::Write for Streamed<'_> {
     }
 }
 
-/// Repeats the backup until it is complete, or an outage has lasted longer than `retry` allows.
-async fn into_directory(
-    args: &BackupArgs,
-    retry: RetryArgs,
-    progress: &Progress,
-) -> Result<Copied, CopyError> {
+/// Repeats the backup until it is complete, or an outage has lasted longer than `--retry-for-s`.
+async fn into_directory(args: &BackupArgs, progress: &Progress) -> Result<Copied, CopyError> {
     let (from, to) = (
         (args.node.url.as_str(), args.counter.as_ref()),
         Path::new(&args.to),
@@ -160,7 +147,7 @@ async fn into_directory(
     let (mut outage, mut broken_transfers) = (None, 0);
     loop {
         let received = |bytes| show_received(progress, bytes);
-        let attempt = node::attempt_backup(from, secret, args.rate, to, outage.is_some(), received);
+        let attempt = back_up(from, secret, args.rate, to, outage.is_some(), received);
         let error = match attempt.await {
             Ok(copied) => return Ok(copied),
             Err((error, Cause::Outage)) => error,
@@ -171,15 +158,16 @@ async fn into_directory(
             }
             Err((error, _)) => return Err(error),
         };
-        let tell = |_: &str| {
-            let text = format!("retrying for up to {:?}, because {error}", retry.limit());
-            progress.suspend(|| warn(&text, args.json));
-        };
-        let retry = outage.get_or_insert_with(|| Retry::new(retry));
-        let unanswered = ClientError::NoAnswer(String::new());
-        if retry.after(unanswered, tell).await.is_err() {
+        let (limit, is_new) = (args.retry.limit(), outage.is_none());
+        let retries = outage.get_or_insert_with(|| Retries::new(limit));
+        let Ok(delay) = retries.after(ClientError::NoAnswer(String::new())) else {
             return Err(error);
+        };
+        if is_new {
+            let text = format!("retrying for up to {limit:?}, because {error}");
+            progress.suspend(|| warn(&text, args.json));
         }
+        tokio::time::sleep(delay).await;
     }
 }
 
@@ -187,15 +175,21 @@ async fn into_directory(
 ///
 /// # Errors
 /// The backup is damaged, or the directory is not empty or can't be written.
-pub fn restore(args: &RestoreArgs) -> Result<bool, CopyError> {
+pub(crate) fn restore(args: &RestoreArgs) -> Result<bool, CopyError> {
     let from = (args.from != STREAM).then(|| Path::new(&args.from));
-    let counter = args.name.as_ref().map(|name| (name, &args.division));
+    let division = &|of, kept| Ok(args.division.restoring(of, kept)?.whole());
+    let counter = args.name.as_ref().map(|name| ForCounter {
+        name,
+        has_all_settings: args.division.is_sufficient(),
+        division,
+    });
     let torn = if args.accept_torn {
         TornBackup::Accept
     } else {
         TornBackup::Refuse
     };
-    let copied = node::restore_for(from, &args.store, counter, torn)?;
+    let (to, memory_bytes) = (&args.store.dir.data_dir, args.store.memory_mb);
+    let copied = headcount_backup::restore(from, to, memory_bytes, counter, torn)?;
     if args.json {
         return Ok(print_as_json(&copied));
     }
@@ -208,7 +202,7 @@ pub fn restore(args: &RestoreArgs) -> Result<bool, CopyError> {
          and reopenings are undone, as are expiries, unless a counter that has them is left: \
          repeat them first.\n{}\n",
         content(&copied),
-        args.store.dir.data_dir.display(),
+        to.display(),
         date(copied.total().taken_at_ms),
         next_step(args, &copied)
     )))
@@ -217,27 +211,20 @@ pub fn restore(args: &RestoreArgs) -> Result<bool, CopyError> {
 /// What to do with a restored directory.
 fn next_step(args: &RestoreArgs, copied: &Copied) -> String {
     let path = &args.store.dir.data_dir;
-    let dir = path.display();
+    let dir = shell_word(&path.to_string_lossy());
     if let Some(name) = &args.name {
-        let settings = copied.division.as_ref().map(|division| {
-            format!(
-                " Coordinators need `--partitions {} --replicas {} --placement {} --counters {}`.",
-                division.partitioning.count(),
-                division.replicas,
-                format!("{:?}", division.placement).to_lowercase(),
-                division.counters
-            )
-        });
+        let flags = copied.division.as_ref().map(flags_of);
+        let settings = flags.map(|flags| format!(" Coordinators need `{flags}`."));
         return format!(
             "Restore the other counters too. Then start `headcount counter --name {name} \
              --data-dir {dir}` with the settings of your broker.{}",
             settings.unwrap_or_default()
         );
     }
-    if let Some((whole, count)) = node::whole_of(path) {
+    if let Some((whole, count)) = whole_of(path) {
         return format!(
             "This is one of {count} partitions. Once all of them are there, start {}, or the \
-             counters of a cluster as docs/operating/backup.md says.",
+             counters of a cluster as docs/cluster/restoring.md says.",
             start_of(&whole, count)
         );
     }
@@ -263,7 +250,7 @@ fn next_step(args: &RestoreArgs, copied: &Copied) -> String {
 
 /// The command that starts a service with several partitions.
 pub(crate) fn start_of(whole: &Path, count: u16) -> String {
-    let whole = whole.display();
+    let whole = shell_word(&whole.to_string_lossy());
     format!("`headcount serve --partitions {count} --data-dir {whole}`")
 }
 

@@ -5,16 +5,16 @@
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand, ValueEnum};
+use headcount_data_dir::consistency::date;
 use headcount_units::{moment, time, whole};
 use serde::Serialize;
 use thiserror::Error;
 
-use super::backup::date;
 use crate::cli::output::print::{print, print_error, print_json};
 use crate::cli::output::table::table;
 use crate::config::KeysPlaceArgs;
 use crate::node::{KeysPlaceError, keys_file};
-use headcount_keys::{AccessKey, KeyFileError, KeyLimits, NewKey, Scope, WrongKey};
+use headcount_keys::{AccessKey, KeyFileError, KeyLimits, KeyScope, NewKey, WrongKey};
 use headcount_model::TenantName;
 
 /// The longest time that a key may be valid, if it expires.
@@ -22,7 +22,7 @@ const VALID_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The commands for API keys.
 #[derive(Debug, Subcommand)]
-pub enum KeyCommand {
+pub(crate) enum KeyCommand {
     /// Create a key and print it. Save the key now: it can't be shown again.
     ///
     /// A running service accepts the key within a second. Creating the first key turns
@@ -43,7 +43,7 @@ A key for Prometheus:
 
 /// The arguments of `headcount key add`.
 #[derive(Debug, Args)]
-pub struct AddKeyArgs {
+pub(crate) struct AddKeyArgs {
     /// Name by which to list and revoke the key, such as importer.
     #[arg(value_name = "NAME")]
     pub name: String,
@@ -67,9 +67,6 @@ pub struct AddKeyArgs {
     #[arg(long = "expires", value_name = "TIME",
           value_parser = |text: &str| expiry(text, SystemTime::now()))]
     pub expiry: Option<Expiry>,
-    /// The same as [`Expiry::After`], for programs that set it.
-    #[arg(skip)]
-    pub expires: Option<Duration>,
     /// Rate limit in requests per second; excess requests get 429. Unlimited by default.
     #[arg(long, value_name = "N", value_parser = whole::<u64>(1..=1_000_000_000))]
     pub requests_per_s: Option<u64>,
@@ -83,7 +80,7 @@ pub struct AddKeyArgs {
 
 /// The arguments of `headcount key list`.
 #[derive(Debug, Args)]
-pub struct ListKeysArgs {
+pub(crate) struct ListKeysArgs {
     /// Print a JSON array.
     #[arg(long)]
     pub json: bool,
@@ -94,7 +91,7 @@ pub struct ListKeysArgs {
 
 /// The arguments of `headcount key revoke`.
 #[derive(Debug, Args)]
-pub struct RevokeKeyArgs {
+pub(crate) struct RevokeKeyArgs {
     /// Name of the key, as shown by `headcount key list`.
     #[arg(value_name = "NAME")]
     pub name: String,
@@ -105,7 +102,7 @@ pub struct RevokeKeyArgs {
 
 /// What a key may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum ScopeArg {
+pub(crate) enum ScopeArg {
     /// Post items, events and readings. A correction or a negative amount can lower a bill.
     Write,
     /// Read counts, usage, cohorts and meters, look up ids, list tenants, and list readings with
@@ -119,7 +116,7 @@ pub enum ScopeArg {
     Delete,
 }
 
-impl From<ScopeArg> for Scope {
+impl From<ScopeArg> for KeyScope {
     fn from(scope: ScopeArg) -> Self {
         match scope {
             ScopeArg::Write => Self::Write,
@@ -133,7 +130,7 @@ impl From<ScopeArg> for Scope {
 
 /// When a key expires.
 #[derive(Debug, Clone, Copy)]
-pub enum Expiry {
+pub(crate) enum Expiry {
     /// This long after it is made.
     After(Duration),
     /// This long after the Unix epoch.
@@ -198,7 +195,7 @@ fn prefix(text: &str) -> Result<String, String> {
 #[derive(Serialize)]
 struct Listed<'k> {
     name: &'k str,
-    scopes: &'k [Scope],
+    scopes: &'k [KeyScope],
     tenants: &'k [TenantName],
     prefixes: &'k [String],
     expires_at_ms: Option<u64>,
@@ -207,7 +204,7 @@ struct Listed<'k> {
 
 /// Why a command for keys failed. No key has changed then.
 #[derive(Debug, Error)]
-pub enum KeyError {
+pub(crate) enum KeyError {
     /// No service would read the file.
     #[error(transparent)]
     Place(#[from] KeysPlaceError),
@@ -227,7 +224,7 @@ impl From<WrongKey> for KeyError {
 ///
 /// # Errors
 /// [`KeyError`].
-pub fn key(command: &KeyCommand, now_ms: u64) -> Result<bool, KeyError> {
+pub(crate) fn key(command: &KeyCommand, now_ms: u64) -> Result<bool, KeyError> {
     match command {
         KeyCommand::Add(args) => add(args, now_ms),
         KeyCommand::List(args) => list(args, now_ms),
@@ -236,14 +233,13 @@ pub fn key(command: &KeyCommand, now_ms: u64) -> Result<bool, KeyError> {
 }
 
 fn add(args: &AddKeyArgs, now_ms: u64) -> Result<bool, KeyError> {
-    let expiry = args.expires.map(Expiry::After).or(args.expiry);
-    let expires = expiry.map(|expiry| match expiry {
+    let expires = args.expiry.map(|expiry| match expiry {
         Expiry::After(time) => now_ms + time.as_millis() as u64,
         Expiry::At(time) => time.as_millis() as u64,
     });
     let (key, text) = NewKey {
         name: args.name.clone(),
-        scopes: args.scopes.iter().copied().map(Scope::from).collect(),
+        scopes: args.scopes.iter().copied().map(KeyScope::from).collect(),
         tenants: args.tenants.clone(),
         prefixes: args.prefixes.clone(),
         expires_at_ms: expires,

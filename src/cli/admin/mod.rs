@@ -1,6 +1,7 @@
 //! The commands for operators: keys, backups, the status, and repairs.
 //!
-//! Invariant: a command parses and prints. `node` does the work on stores and on the broker.
+//! Invariant: a command parses and prints. `node` and the crates `data-dir` and `backup` do the
+//! work on stores and on the broker.
 
 pub(crate) mod backup;
 pub(crate) mod keys;

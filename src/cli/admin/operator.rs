@@ -13,13 +13,13 @@ use crate::cli::{AcceptLossArgs, RemakeQueueArgs, RemoveCounterArgs, SealArgs, S
 use crate::node::{self, NodeError, SealOptions};
 use headcount_client::ClientError;
 use headcount_model::plural::counted_as;
-use headcount_model::{CounterName, Epoch};
+use headcount_replication::{CounterName, Epoch};
 use headcount_rpc::messages::{Loss, LossPlan, LossReceipt, LossRequest, NotLost};
 use headcount_rpc_client::LossClient;
 
 /// The reason why an operator command failed.
 #[derive(Debug, Error)]
-pub enum OperatorError {
+pub(crate) enum OperatorError {
     /// The operation on the broker or the store failed.
     #[error(transparent)]
     Node(#[from] NodeError),
@@ -32,10 +32,7 @@ pub enum OperatorError {
 }
 
 /// Removes a counter. Returns whether it did.
-///
-/// # Errors
-/// [`OperatorError`].
-pub async fn remove_counter(args: &RemoveCounterArgs) -> Result<bool, OperatorError> {
+pub(crate) async fn remove_counter(args: &RemoveCounterArgs) -> Result<bool, OperatorError> {
     let name = &args.name;
     let what = format!(
         "This deletes the queue of counter {name} permanently. The counter can't come back \
@@ -60,10 +57,7 @@ pub async fn remove_counter(args: &RemoveCounterArgs) -> Result<bool, OperatorEr
 }
 
 /// Skips a batch that can't be decoded. Returns whether it did.
-///
-/// # Errors
-/// [`OperatorError`].
-pub async fn skip_poison(args: &SkipPoisonArgs) -> Result<bool, OperatorError> {
+pub(crate) async fn skip_poison(args: &SkipPoisonArgs) -> Result<bool, OperatorError> {
     let yes = args.yes;
     let ask = move |poison: &str| {
         let what = format!(
@@ -82,10 +76,7 @@ pub async fn skip_poison(args: &SkipPoisonArgs) -> Result<bool, OperatorError> {
 }
 
 /// Deletes a counter's queue and declares it again. Returns whether it did.
-///
-/// # Errors
-/// [`OperatorError`].
-pub async fn remake_queue(args: &RemakeQueueArgs) -> Result<bool, OperatorError> {
+pub(crate) async fn remake_queue(args: &RemakeQueueArgs) -> Result<bool, OperatorError> {
     let name = &args.counter.name;
     let (counter, yes) = (name.clone(), args.yes);
     let ask = move |faults: &[String]| {
@@ -113,10 +104,7 @@ pub async fn remake_queue(args: &RemakeQueueArgs) -> Result<bool, OperatorError>
 }
 
 /// Seals a cluster. Returns whether every node has confirmed the seal.
-///
-/// # Errors
-/// [`OperatorError`].
-pub async fn seal_cluster(args: &SealArgs) -> Result<bool, OperatorError> {
+pub(crate) async fn seal_cluster(args: &SealArgs) -> Result<bool, OperatorError> {
     let Some(secret) = args.secret.cluster_secret_file.clone() else {
         let what = "the cluster's secret is needed: name its file by --cluster-secret-file";
         return Err(OperatorError::Argument(what.to_owned()));
@@ -147,10 +135,7 @@ pub async fn seal_cluster(args: &SealArgs) -> Result<bool, OperatorError> {
 }
 
 /// Accepts losses that a coordinator reports. Returns whether it did.
-///
-/// # Errors
-/// [`OperatorError`].
-pub async fn accept_loss(args: &AcceptLossArgs) -> Result<bool, OperatorError> {
+pub(crate) async fn accept_loss(args: &AcceptLossArgs) -> Result<bool, OperatorError> {
     let secret = args.secret.cluster_secret_file.as_ref();
     let client = LossClient::new(&args.node.url, secret)?;
     let plan = client.plan().await?;
@@ -220,11 +205,10 @@ fn one_range(plan: &LossPlan, epoch: &str, range: &str) -> Result<LossRequest, S
         loss.epoch == Epoch(number) && loss.first <= first && last <= loss.last && first <= last
     };
     let Some(loss) = plan.missing.iter().find(planned) else {
-        let of_range = |of: &&NotLost| {
-            of.id.epoch == Epoch(number) && (first..=last).contains(&of.id.sequence)
-        };
-        if let Some(NotLost { id, why }) = plan.not_lost.iter().find(of_range) {
-            return Err(format!("{epoch} {} is not lost yet: {why}", id.sequence));
+        let of_range =
+            |of: &&NotLost| of.epoch == Epoch(number) && (first..=last).contains(&of.sequence);
+        if let Some(NotLost { sequence, why, .. }) = plan.not_lost.iter().find(of_range) {
+            return Err(format!("{epoch} {sequence} is not lost yet: {why}"));
         }
         return Err(format!(
             "{epoch} {range} is not lost: a reachable counter has it, or no counter knows of it"
@@ -262,7 +246,7 @@ fn explain(request: &LossRequest, plan: &LossPlan) -> String {
             "- all other history that these counters miss: {}. They become complete with what they \
              hold, except for a counter that restarts or loses data again before the acceptance \
              reaches it\n",
-            names(request.counters.keys().map(CounterName::as_str))
+            Vec::from_iter(request.counters.keys().map(CounterName::as_str)).join(", ")
         ));
     }
     text.push_str(&left_out(plan));
@@ -285,20 +269,11 @@ fn left_out(plan: &LossPlan) -> String {
         text.push_str(&format!(
             "Not lost yet: batch {} of epoch {} (partition {}), which no reachable counter has: \
              {}.\n",
-            of.id.sequence, of.id.epoch, of.id.partition, of.why
+            of.sequence, of.epoch, of.partition, of.why
         ));
     }
     for (name, why) in &plan.not_yet {
         text.push_str(&format!("Can't be accepted yet: counter {name}: {why}.\n"));
-    }
-    let is_named = |name: &str| plan.loss_ids.contains_key(name) || plan.not_yet.contains_key(name);
-    let unnamed = plan.incomplete.iter().map(String::as_str);
-    let unnamed = names(unnamed.filter(|name| !is_named(name)));
-    if !unnamed.is_empty() {
-        text.push_str(&format!(
-            "Not complete, but of a release that does not identify its loss: {unnamed}. Upgrade \
-             these counters first, then run the command again.\n"
-        ));
     }
     text
 }
@@ -329,14 +304,11 @@ fn describe_receipt(receipt: &LossReceipt) -> String {
     text
 }
 
-fn names<'a>(names: impl Iterator<Item = &'a str>) -> String {
-    names.collect::<Vec<_>>().join(", ")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headcount_model::{BatchId, LossId, Partition};
+    use headcount_model::Partition;
+    use headcount_replication::LossId;
 
     fn plan() -> LossPlan {
         LossPlan {
@@ -346,15 +318,13 @@ mod tests {
                 first: 2,
                 last: 5,
             }],
-            incomplete: vec!["c1".into(), "c2".into()],
+            incomplete: vec!["c1".into()],
             loss_ids: [("c1".into(), LossId(3))].into(),
             silent: vec!["c3".into()],
             not_lost: vec![NotLost {
-                id: BatchId {
-                    partition: Partition(0),
-                    epoch: Epoch(7),
-                    sequence: 6,
-                },
+                partition: Partition(0),
+                epoch: Epoch(7),
+                sequence: 6,
                 why: "its coordinator is there".into(),
             }],
             ..LossPlan::default()
@@ -376,21 +346,10 @@ mod tests {
             "these counters miss: c1. They",
             "Not lost yet: batch 6 of epoch",
             "its coordinator is there",
-            "identify its loss: c2. Upgrade",
             "did not answer and may still have the missing batches: c3",
         ] {
             assert!(text.contains(shown), "{shown} in {text}");
         }
-    }
-
-    /// The plan of an old coordinator has no ids: no counter's loss in it can be accepted.
-    #[test]
-    fn counters_without_an_id_are_not_accepted() {
-        let plan = LossPlan {
-            incomplete: vec!["c1".into()],
-            ..LossPlan::default()
-        };
-        assert_eq!(everything(&plan), LossRequest::default());
     }
 
     #[test]

@@ -9,12 +9,14 @@ use clap::{Args, Subcommand};
 use headcount_units::{MIB, TIB, size};
 
 use crate::cli::client::client_args::UrlArgs;
+use crate::cli::client::retry::RetryArgs;
 use crate::config::{BrokerArgs, DivisionArgs, NameArgs, SecretArgs, StoreArgs, counter};
-use headcount_model::{CounterName, Partitioning};
+use headcount_model::Partitioning;
+use headcount_replication::CounterName;
 
 /// The arguments of `headcount remove-counter`.
 #[derive(Debug, Args)]
-pub struct RemoveCounterArgs {
+pub(crate) struct RemoveCounterArgs {
     /// Name of the counter.
     #[arg(value_name = "NAME", value_parser = crate::config::counter)]
     pub name: CounterName,
@@ -31,7 +33,7 @@ pub struct RemoveCounterArgs {
 
 /// The arguments of `headcount accept-loss`.
 #[derive(Debug, Args)]
-pub struct AcceptLossArgs {
+pub(crate) struct AcceptLossArgs {
     /// The coordinator.
     #[command(flatten)]
     pub node: UrlArgs,
@@ -51,7 +53,7 @@ pub struct AcceptLossArgs {
 
 /// The arguments of `headcount skip-poison`.
 #[derive(Debug, Args)]
-pub struct SkipPoisonArgs {
+pub(crate) struct SkipPoisonArgs {
     /// The counter.
     #[command(flatten)]
     pub counter: NameArgs,
@@ -68,7 +70,7 @@ pub struct SkipPoisonArgs {
 
 /// The arguments of `headcount remake-queue`.
 #[derive(Debug, Args)]
-pub struct RemakeQueueArgs {
+pub(crate) struct RemakeQueueArgs {
     /// The counter.
     #[command(flatten)]
     pub counter: NameArgs,
@@ -85,21 +87,21 @@ pub struct RemakeQueueArgs {
 
 /// The commands for a whole cluster.
 #[derive(Debug, Subcommand)]
-pub enum ClusterCommand {
+pub(crate) enum ClusterCommand {
     /// Make nodes trust only messages signed with the cluster secret.
     ///
-    /// A new cluster with a secret is sealed from the start. Run this command on a cluster created
-    /// by a release that did not sign messages, after upgrading all nodes. Until then, anyone who
-    /// can publish on the broker can make nodes send the cluster secret to any address.
+    /// A new cluster with a secret is sealed from the start. Run this command on a cluster that
+    /// got its secret later, once all nodes have it. Until then, anyone who can publish on the
+    /// broker can pose as a coordinator.
     ///
-    /// Nodes that do not sign cannot join a sealed cluster, so upgrade or retire them first. The
-    /// command is refused while such a node runs.
+    /// Nodes that do not sign cannot join a sealed cluster, so the command is refused while such a
+    /// node runs.
     Seal(SealArgs),
 }
 
 /// The arguments of `headcount cluster seal`.
 #[derive(Debug, Args)]
-pub struct SealArgs {
+pub(crate) struct SealArgs {
     /// The broker.
     #[command(flatten)]
     pub broker: BrokerArgs,
@@ -119,7 +121,7 @@ pub struct SealArgs {
 
 /// The arguments of `headcount backup`.
 #[derive(Debug, Args)]
-pub struct BackupArgs {
+pub(crate) struct BackupArgs {
     /// The service, a coordinator, or a counter.
     #[command(flatten)]
     pub node: UrlArgs,
@@ -139,11 +141,14 @@ pub struct BackupArgs {
     /// Print the summary as a JSON object.
     #[arg(long)]
     pub json: bool,
+    /// How long to wait for a service that fails.
+    #[command(flatten)]
+    pub retry: RetryArgs,
 }
 
 /// The arguments of `headcount salvage`.
 #[derive(Debug, Args)]
-pub struct SalvageArgs {
+pub(crate) struct SalvageArgs {
     /// The damaged data directory. It is only read.
     #[command(flatten)]
     pub store: StoreArgs,
@@ -154,7 +159,7 @@ pub struct SalvageArgs {
 
 /// The arguments of `headcount repartition`.
 #[derive(Debug, Args)]
-pub struct RepartitionArgs {
+pub(crate) struct RepartitionArgs {
     /// The data directory of the stopped service. It is only read.
     #[command(flatten)]
     pub store: StoreArgs,
@@ -168,7 +173,7 @@ pub struct RepartitionArgs {
 
 /// The arguments of `headcount restore`.
 #[derive(Debug, Args)]
-pub struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// What to restore: a backup directory, a backup file (- is standard input), or the data
     /// directory of a stopped single node.
     #[arg(long, value_name = "PATH")]

@@ -7,15 +7,13 @@ use indicatif::{ProgressBar, ProgressStyle};
 use super::backup::{horizon_line, start_of};
 use crate::cli::RepartitionArgs;
 use crate::cli::output::print::{print, print_error};
-use crate::node::{self, RepartitionError};
+use headcount_data_dir::consistency::check_dir;
+use headcount_data_dir::repartition::{self, RepartitionError};
 use headcount_model::plural::{agree, counted};
 
 /// Makes a data directory with another number of partitions. Returns whether the summary was
 /// written.
-///
-/// # Errors
-/// [`RepartitionError`].
-pub fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionError> {
+pub(crate) fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionError> {
     // The bar is drawn only on a terminal.
     let bar = ProgressBar::no_length();
     // Show only a percentage: a count of store keys would be mistaken for a count of items.
@@ -28,10 +26,11 @@ pub fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionError> {
         }
         bar.set_position(done);
     };
-    let found = node::repartition(&args.store, &args.to, args.into, progress);
+    let (from, memory_bytes) = (&args.store.dir.data_dir, args.store.memory_mb);
+    let found = repartition::repartition(from, &args.to, args.into, memory_bytes, progress);
     bar.finish_and_clear();
     let found = found?;
-    if let Some(note) = node::check_dir(&args.store.dir.data_dir)? {
+    if let Some(note) = check_dir(from)? {
         print_error(&format!("warning: {note}"));
     }
     let all = agree(found.items, "", "all ");
@@ -42,7 +41,7 @@ pub fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionError> {
         super::backup::and_readings(found.reading_ids),
         found.checksum,
         start_of(&args.to, args.into.count()),
-        args.store.dir.data_dir.display(),
+        from.display(),
         horizon_line(found.horizon)
     )))
 }

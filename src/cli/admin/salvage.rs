@@ -5,12 +5,17 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use super::backup::{date, horizon_line, items_and_readings, start_of};
+use super::backup::{horizon_line, items_and_readings, start_of};
 use crate::cli::SalvageArgs;
 use crate::cli::client::retry::warn;
 use crate::cli::output::print::print;
-use crate::node::{self, FoundBackup, NodeError, Recount, Salvaged};
+use crate::node::{Recount, Salvaged};
+use headcount_backup::FoundBackup;
+use headcount_data_dir::consistency::date;
+use headcount_data_dir::partition_dirs::whole_of;
+use headcount_data_dir::{DirError, repair};
 use headcount_model::plural::{agree, counted, counted_as};
+use headcount_model::shell_word;
 
 const READINGS_LOST: &str = "Readings, their corrections or their voids may be lost: if there \
     were any, post all of them again, which is safe.\n";
@@ -28,11 +33,12 @@ const HORIZON_LOST: &str = "The last expiry may be among the losses. Repeat `hea
 ///
 /// # Errors
 /// Nothing can be read, or the new directory is not empty or can't be written.
-pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
+pub(crate) fn salvage(args: &SalvageArgs) -> Result<bool, DirError> {
     if let Some(backup) = FoundBackup::at(&args.store.dir.data_dir)? {
         return salvage_backup(&backup, &args.to, args.store.memory_mb);
     }
-    let (salvaged, found) = node::salvage(&args.store, &args.to)?;
+    let (salvaged, found) =
+        repair::salvage(&args.store.dir.data_dir, &args.to, args.store.memory_mb)?;
     let summary = summary(&salvaged, &found, &args.to, args.store.memory_mb)?;
     Ok(print(&format!(
         "{} {}",
@@ -41,7 +47,7 @@ pub fn salvage(args: &SalvageArgs) -> Result<bool, NodeError> {
     )))
 }
 
-fn salvage_backup(backup: &FoundBackup, to: &Path, memory_bytes: usize) -> Result<bool, NodeError> {
+fn salvage_backup(backup: &FoundBackup, to: &Path, memory_bytes: usize) -> Result<bool, DirError> {
     for warning in &backup.warnings {
         warn(warning, false);
     }
@@ -63,8 +69,11 @@ fn salvage_backup(backup: &FoundBackup, to: &Path, memory_bytes: usize) -> Resul
 }
 
 fn next_step(to: &Path) -> String {
-    match node::whole_of(to) {
-        None => format!("Start `headcount serve --data-dir {}`.\n", to.display()),
+    match whole_of(to) {
+        None => format!(
+            "Start `headcount serve --data-dir {}`.\n",
+            shell_word(&to.to_string_lossy())
+        ),
         Some(_) => {
             "Start the service, with this partition in the place of the damaged one.\n".into()
         }
@@ -118,9 +127,9 @@ fn summary(
     found: &Recount,
     to: &Path,
     memory_bytes: usize,
-) -> Result<String, NodeError> {
+) -> Result<String, DirError> {
     let (mut text, mut readings) = (findings(salvaged, found), found.reading_ids);
-    for (tenant, lost) in node::lost_readings(to, memory_bytes)? {
+    for (tenant, lost) in repair::lost_readings(to, memory_bytes)? {
         let _ = writeln!(
             text,
             "The tenant {:?} has lost {}.",

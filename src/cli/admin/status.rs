@@ -10,17 +10,19 @@ use std::time::Duration;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use jiff::Timestamp;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::cli::StatusArgs;
+use crate::cli::client::connect::public_client;
 use crate::cli::output::print::{print, print_json, print_screen};
 use crate::cli::output::table::table;
 use crate::config::MEMORY_BYTES_MAX;
-use crate::node::{Expiry, date};
+use crate::node::Expiry;
 use headcount_client::{
-    ClientError, CounterFigures, CounterStatus, FlaggedItems, Growth, HealthCheck, Nodes,
-    PublicClient, SpendLockHolder,
+    ClientError, CounterStatus, FlaggedItems, Growth, HealthCheck, Nodes, PublicClient,
+    SpendLockHolder,
 };
+use headcount_data_dir::consistency::date;
 
 /// Interval between two screens.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -37,8 +39,7 @@ const OUTGROWN: &str =
     "its ids have outgrown memory-mb, so new ones cost disk reads and posts are slower";
 const CONFLICTING: &str = "repeated an id with other values or dimensions, and only one of each \
     counts; to correct a reading, send a greater revision";
-/// The prefix of the reason that a counter reports while waiting for a backup's history. No
-/// release sends a code with a reason, so [`headcount_model::NOT_RESTORED`] must keep this prefix.
+/// The state that is shown for a counter that waits for a backup's history.
 const NOT_RESTORED: &str = "not restored";
 /// The state that is shown for a counter whose status is late because of a backlog.
 const BUSY: &str = "busy";
@@ -53,9 +54,6 @@ struct ClusterStatus {
     /// Set if the coordinator rejects events and readings because its clock is wrong.
     #[serde(skip_serializing_if = "Option::is_none")]
     wrong_clock: Option<String>,
-    /// Why some features are unavailable until all nodes are upgraded. Does not affect health.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    older_format: Option<String>,
     /// Whether answers can be exact; otherwise `why_not_reads` has the reason.
     reads: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -79,9 +77,6 @@ struct ClusterStatus {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     partitions_down: BTreeMap<u16, String>,
     counters: Vec<CounterStatus>,
-    /// In the order of `counters`, into which [`Self::json`] merges them.
-    #[serde(skip)]
-    figures: Vec<CounterFigures>,
     /// What is wrong with counters, or was recently.
     notes: Vec<Note>,
     /// The certificates that expire soon, or have expired.
@@ -92,7 +87,7 @@ struct ClusterStatus {
     last_backup_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     last_backup_ms_ago: Option<u64>,
-    /// `None` if no counter answers, the key may not read, or the coordinator is too old.
+    /// `None` if no counter answers, or the key may not read.
     #[serde(skip_serializing_if = "Option::is_none")]
     growth: Option<Growth>,
     /// Problems in recent posts. These are client errors, and do not affect health.
@@ -145,7 +140,6 @@ impl ClusterStatus {
         Ok(Self {
             certificates,
             wrong_clock: nodes.wrong_clock,
-            older_format: nodes.older_format,
             spend_lock: nodes.spend_lock,
             spend_lock_moved: nodes.spend_lock_moved,
             tzdata: nodes.tzdata,
@@ -163,9 +157,8 @@ impl ClusterStatus {
             why_not_writes,
             reads: why_not_reads.is_none(),
             why_not_reads,
-            partitions_down: partitions_down(&counters, &nodes.figures),
+            partitions_down: partitions_down(&counters),
             counters,
-            figures: nodes.figures,
             growth,
             flagged: flagged.unwrap_or_default(),
         })
@@ -182,17 +175,6 @@ impl ClusterStatus {
         let decides_spends = self.why_not_spends.is_none() && self.slow_spends.is_none();
         let accepts_all = self.writes && self.wrong_clock.is_none() && decides_spends;
         accepts_all && self.reads && self.counters.iter().all(is_well)
-    }
-
-    fn json(&self) -> Value {
-        let mut status = json!(self);
-        for (index, figures) in self.figures.iter().enumerate() {
-            let counter = &mut status["counters"][index];
-            if let (Value::Object(counter), Value::Object(figures)) = (counter, json!(figures)) {
-                counter.extend(figures);
-            }
-        }
-        status
     }
 
     fn write_spends(&self, text: &mut String) {
@@ -223,9 +205,6 @@ impl ClusterStatus {
         if let Some(why) = &self.wrong_clock {
             let _ = writeln!(text, "accepts events and readings: NO. {why}");
         }
-        if let Some(why) = &self.older_format {
-            let _ = writeln!(text, "keeps and lists the ids of readings: not yet. {why}");
-        }
         self.write_spends(&mut text);
         if let Some(version) = &self.tzdata {
             let _ = writeln!(text, "time zones: tzdata {version}");
@@ -244,7 +223,7 @@ impl ClusterStatus {
             "COUNTER", "STATE", "ITEMS", "LAG", "QUEUE", "DISK", "MEMORY", "RELEASE", "READINGS",
             "FREE",
         ];
-        let rows = self.counters.iter().zip(&self.figures).map(row);
+        let rows = self.counters.iter().map(row);
         text += "\n";
         let head = [head.map(str::to_owned)].into_iter();
         text += &table(2, head.chain(rows).collect());
@@ -281,25 +260,24 @@ pub(crate) async fn in_time<T>(
 }
 
 /// The state of a counter as it is shown.
-fn state<'c>(counter: &'c CounterStatus, figures: &CounterFigures) -> &'c str {
-    match &counter.reason {
-        _ if figures.busy => BUSY,
-        Some(reason) if reason.starts_with(NOT_RESTORED) => NOT_RESTORED,
-        _ => &counter.state,
+fn state(counter: &CounterStatus) -> &str {
+    if counter.busy {
+        BUSY
+    } else if counter.not_restored {
+        NOT_RESTORED
+    } else {
+        &counter.state
     }
 }
 
 /// The partitions without a complete replica that consumes, each with the state of its replicas.
-fn partitions_down(
-    counters: &[CounterStatus],
-    figures: &[CounterFigures],
-) -> BTreeMap<u16, String> {
+fn partitions_down(counters: &[CounterStatus]) -> BTreeMap<u16, String> {
     let mut all = BTreeMap::<u16, Vec<_>>::new();
-    for (counter, figures) in counters.iter().zip(figures) {
+    for counter in counters {
         let Some(partition) = counter.partition else {
             continue;
         };
-        let state = match state(counter, figures) {
+        let state = match state(counter) {
             "complete" if counter.problem.is_some() => "not consuming",
             state => state,
         };
@@ -490,11 +468,11 @@ fn last_catch_up(counter: &CounterStatus) -> Option<String> {
     (ago_ms < CATCH_UP_SHOWN_MS).then(|| format!("{} s ago it {what}", ago_ms / 1_000))
 }
 
-fn row((counter, figures): (&CounterStatus, &CounterFigures)) -> [String; 10] {
+fn row(counter: &CounterStatus) -> [String; 10] {
     let known = |value: Option<u64>, show: fn(u64) -> String| value.map_or("-".to_owned(), show);
     [
         counter.name.clone(),
-        state(counter, figures).to_owned(),
+        state(counter).to_owned(),
         known(counter.items, |items| HumanCount(items).to_string()),
         known(counter.lag_ms, |ms| format!("{:.1} s", ms as f64 / 1e3)),
         known(counter.queue_messages, |messages| {
@@ -504,8 +482,8 @@ fn row((counter, figures): (&CounterStatus, &CounterFigures)) -> [String; 10] {
         known(counter.memory_bytes, |bytes| HumanBytes(bytes).to_string()),
         counter.version.clone().unwrap_or_else(|| "-".to_owned()),
         // New columns go last, because scripts read columns by position.
-        known(figures.readings, |count| HumanCount(count).to_string()),
-        known(figures.disk_free_bytes, |bytes| {
+        known(counter.readings, |count| HumanCount(count).to_string()),
+        known(counter.disk_free_bytes, |bytes| {
             HumanBytes(bytes).to_string()
         }),
     ]
@@ -515,8 +493,8 @@ fn row((counter, figures): (&CounterStatus, &CounterFigures)) -> [String; 10] {
 ///
 /// # Errors
 /// The coordinator does not answer.
-pub async fn status(args: &StatusArgs) -> Result<bool, ClientError> {
-    let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
+pub(crate) async fn status(args: &StatusArgs) -> Result<bool, ClientError> {
+    let client = public_client(&args.node, &args.key.key)?;
     // A password ends at the last @.
     let address = args.node.url.rsplit('@').next().unwrap_or_default();
     loop {
@@ -524,14 +502,14 @@ pub async fn status(args: &StatusArgs) -> Result<bool, ClientError> {
         if !args.watch {
             let status = status?;
             let written = if args.json {
-                print_json(&status.json())
+                print_json(&json!(status))
             } else {
                 print(&status.text())
             };
             return Ok(written && status.is_healthy());
         }
         let written = match (&status, args.json) {
-            (Ok(status), true) => print_json(&status.json()),
+            (Ok(status), true) => print_json(&json!(status)),
             (Ok(status), false) => print_screen(&status.text()),
             (Err(error), true) => print_json(&json!({ "error": error.to_string() })),
             (Err(error), false) => print_screen(&format!("{address}: {error}\n")),
@@ -567,7 +545,6 @@ mod tests {
             writes: true,
             why_not_writes: None,
             wrong_clock: None,
-            older_format: None,
             spend_lock: None,
             spend_lock_moved: Some("3 s ago".into()),
             tzdata: None,
@@ -580,7 +557,6 @@ mod tests {
             why_not_reads: None,
             partitions_down: BTreeMap::new(),
             counters: vec![counter("c1", "complete"), counter("counter-2", "complete")],
-            figures: vec![CounterFigures::default(); 2],
             notes: Vec::new(),
             certificates: Vec::new(),
             growth: None,
@@ -633,15 +609,14 @@ mod tests {
             replica(2, "b-p2", "complete"),
             replica(3, "a-p3", "unreachable"),
         ];
-        let mut figures = [CounterFigures::default(); 6];
-        figures[5].busy = true;
-        counters[4].reason = Some(headcount_model::NOT_RESTORED.into());
+        counters[5].busy = true;
+        counters[4].not_restored = true;
         let expected = [
             (1, "down (a-p1 is unreachable, b-p1 is incomplete)".into()),
             (2, "not restored (b-p2 is not restored)".into()),
             (3, "busy (a-p3 is busy)".into()),
         ];
-        assert_eq!(partitions_down(&counters, &figures), expected.into());
+        assert_eq!(partitions_down(&counters), expected.into());
     }
 
     #[test]

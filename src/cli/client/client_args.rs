@@ -13,7 +13,7 @@ use headcount_net::SocketAddress;
 
 /// The node that a client command addresses.
 #[derive(Debug, Clone, Args)]
-pub struct UrlArgs {
+pub(crate) struct UrlArgs {
     /// URL of the node: HOST:PORT, http://…, https://… or unix:/path.
     #[arg(long, env, value_name = "URL", default_value = default_url())]
     pub url: String,
@@ -29,7 +29,7 @@ impl UrlArgs {
 
 /// The API key of a client command.
 #[derive(Debug, Clone, Args)]
-pub struct KeyArgs {
+pub(crate) struct KeyArgs {
     /// API key, if the service requires one. Prefer HEADCOUNT_KEY: other users of this machine can
     /// see command lines.
     #[arg(
@@ -73,7 +73,7 @@ fn own_url(listen: Option<&str>) -> String {
 
 /// The arguments of `headcount count`.
 #[derive(Debug, Args)]
-pub struct CountArgs {
+pub(crate) struct CountArgs {
     /// The coordinator.
     #[command(flatten)]
     pub node: UrlArgs,
@@ -86,9 +86,9 @@ pub struct CountArgs {
     /// Tenants whose counts to print. A count that is not exact is marked in the output.
     #[arg(value_name = "TENANT", required = true)]
     pub tenants: Vec<String>,
-    /// Which acknowledged posts the counts must include: session (this coordinator's; the default),
-    /// strong (every coordinator's) or eventual (no guarantee, no waiting). Except with eventual,
-    /// the exit status is 1 if the result is not exact.
+    /// How to read: session (exact, or marked; the default), strong (exact, or an error) or
+    /// eventual (no guarantee, no waiting). Except with eventual, the exit status is 1 if the
+    /// result is not exact.
     #[arg(long, value_name = "LEVEL", value_parser = ["session", "strong", "eventual"])]
     pub consistency: Option<String>,
     /// Wait until the counts include a post: pass the token from that post's response. Separate
@@ -102,7 +102,7 @@ pub struct CountArgs {
 
 /// The arguments of `headcount health`.
 #[derive(Debug, Args)]
-pub struct HealthArgs {
+pub(crate) struct HealthArgs {
     /// The coordinator or counter.
     #[command(flatten)]
     pub node: UrlArgs,
@@ -117,7 +117,7 @@ pub struct HealthArgs {
 
 /// The arguments of `headcount status`.
 #[derive(Debug, Args)]
-pub struct StatusArgs {
+pub(crate) struct StatusArgs {
     /// The coordinator.
     #[command(flatten)]
     pub node: UrlArgs,
@@ -134,7 +134,7 @@ pub struct StatusArgs {
 
 /// What a node must be ready for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Purpose {
+pub(crate) enum Purpose {
     /// The node can accept posts.
     Writes,
     /// The node can return exact counts.
@@ -143,7 +143,7 @@ pub enum Purpose {
 
 /// The arguments of `headcount bench`.
 #[derive(Debug, Args)]
-pub struct BenchArgs {
+pub(crate) struct BenchArgs {
     /// The coordinator.
     #[command(flatten)]
     pub node: UrlArgs,

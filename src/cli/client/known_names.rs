@@ -6,8 +6,7 @@
 use std::collections::BTreeSet;
 
 use headcount_client::{MeterNames, ReadError};
-
-use super::meter_hint::names;
+use headcount_service_client::first_names;
 
 /// The service's list of meters and dimensions.
 pub(crate) struct KnownNames {
@@ -67,7 +66,10 @@ impl KnownNames {
                  check the name"
             )
         } else {
-            format!("the {owner} has no {lacking}; it has {}", names(known))
+            format!(
+                "the {owner} has no {lacking}; it has {}",
+                first_names(known)
+            )
         }
     }
 }

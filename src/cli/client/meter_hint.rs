@@ -1,13 +1,14 @@
 //! Points a user who posted readings, and then counted items or events, to `usage --meter`.
 //!
 //! Invariant: a hint never changes standard output or the exit status. The lookup of the meters is
-//! not retried, and any failure (such as an older server's 404) only omits the hint.
+//! not retried, and any failure only omits the hint.
 
 use std::time::Duration;
 
-use headcount_client::{MeterNames, PublicClient, ReadError, UsageRequest};
+use headcount_client::{MeterNames, PublicClient, ReadError};
 use headcount_model::plural::agree;
-use headcount_model::shell_word;
+use headcount_model::{shell_flag, shell_word};
+use headcount_service_client::first_names;
 
 use crate::cli::UrlArgs;
 
@@ -15,8 +16,6 @@ use crate::cli::UrlArgs;
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// The most tenants whose meters one command looks up.
 const LOOKUPS_MAX: usize = 3;
-/// The most names in a hint.
-const HINT_NAMES_MAX: usize = 20;
 
 /// Builds a hint that names meters, and a command that reads the first of them.
 pub(crate) struct MeterHint<'a> {
@@ -33,11 +32,11 @@ impl<'a> MeterHint<'a> {
         Self { client, flags }
     }
 
-    /// Makes the suggested command read the same period as `request`.
-    pub(crate) fn with_period(mut self, request: &UsageRequest) -> Self {
-        self.flags += &flag("from", Some(&request.from));
-        self.flags += &flag("to", request.to.as_deref());
-        self.flags += &flag("tz", request.tz.as_deref());
+    /// Makes the suggested command read this period.
+    pub(crate) fn with_period(mut self, from: &str, to: Option<&str>, tz: Option<&str>) -> Self {
+        self.flags += &flag("from", Some(from));
+        self.flags += &flag("to", to);
+        self.flags += &flag("tz", tz);
         self
     }
 
@@ -72,7 +71,7 @@ impl<'a> MeterHint<'a> {
     /// The command ends the line, without punctuation, so that it is easy to copy.
     fn text(&self, subject: &str, meters: &[MeterNames], selector: &str) -> Option<String> {
         let first = flag("meter", Some(&meters.first()?.meter));
-        let all = names(meters.iter().map(|known| &known.meter));
+        let all = first_names(meters.iter().map(|known| &known.meter));
         let noun = agree(meters.len(), "meter", "meters");
         Some(format!(
             "{subject} readings, which only `usage --meter` reads (for this month, unless you give \
@@ -82,21 +81,9 @@ impl<'a> MeterHint<'a> {
     }
 }
 
-/// Lists the first names, in quotes.
-pub(crate) fn names<'n>(all: impl ExactSizeIterator<Item = &'n String>) -> String {
-    let count = all.len();
-    let shown = Vec::from_iter(all.take(HINT_NAMES_MAX).map(|name| format!("{name:?}"))).join(", ");
-    match count {
-        0 => "none".to_owned(),
-        1..=HINT_NAMES_MAX => shown,
-        _ => format!("{shown} and {} more", count - HINT_NAMES_MAX),
-    }
-}
-
 /// Formats ` --name value` for a shell, or nothing if there is no value.
 fn flag(name: &str, value: Option<&str>) -> String {
     value.map_or_else(String::new, |value| {
-        let separator = if value.starts_with('-') { '=' } else { ' ' };
-        format!(" --{name}{separator}{}", shell_word(value))
+        shell_flag(&format!(" --{name}"), value)
     })
 }

@@ -3,7 +3,8 @@
 //! Invariant: a hint never changes standard output or the exit status.
 
 pub(crate) mod client_args;
+pub(crate) mod connect;
 pub(crate) mod known_names;
+pub(crate) mod listing;
 pub(crate) mod meter_hint;
 pub(crate) mod retry;
-pub(crate) mod target;

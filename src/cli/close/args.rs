@@ -17,7 +17,7 @@ const FIXED: &str = "Fixed by the first closing";
 
 /// The arguments of `headcount close`.
 #[derive(Debug, Args)]
-pub struct CloseArgs {
+pub(crate) struct CloseArgs {
     /// Folder that holds the closings; created if missing.
     #[arg(value_name = "DIRECTORY")]
     pub folder: PathBuf,
@@ -122,9 +122,6 @@ impl CloseArgs {
         };
         Options {
             folder: self.folder.clone(),
-            url: self.node.url.clone(),
-            key: self.key.key.clone(),
-            retry_for: self.retry.limit(),
             request: Request {
                 from: self.from.clone(),
                 to: self.to.clone(),

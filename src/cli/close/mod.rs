@@ -14,14 +14,15 @@ use indicatif::HumanCount;
 use parking_lot::Mutex;
 use thiserror::Error;
 
-pub use self::args::CloseArgs;
+pub(crate) use self::args::CloseArgs;
+use super::client::connect::connect;
 use super::client::retry::{remedy, warn};
 use super::output::progress::Progress;
 
 /// Why a period was not closed.
 #[derive(Debug, Error)]
 #[error("{0}{remedy}", remedy = remedy_of(.0))]
-pub struct CloseError(#[from] Error);
+pub(crate) struct CloseError(#[from] Error);
 
 fn remedy_of(error: &Error) -> &'static str {
     match error {
@@ -41,7 +42,7 @@ struct State {
 ///
 /// # Errors
 /// Nothing was closed.
-pub async fn close(args: &CloseArgs) -> Result<bool, CloseError> {
+pub(crate) async fn close(args: &CloseArgs) -> Result<bool, CloseError> {
     let (progress, json) = (Arc::new(Progress::after_delay(args.json)), args.json);
     let (shown, state) = (Arc::clone(&progress), Mutex::new(State::default()));
     let tell = move |event: Event<'_>| {
@@ -50,14 +51,15 @@ pub async fn close(args: &CloseArgs) -> Result<bool, CloseError> {
             Event::Stage(stage) => stage.clone_into(&mut state.stage),
             Event::Listed(readings) => state.readings += readings as u64,
             Event::Warning(text) => shown.suspend(|| report::caution(text, json)),
-            Event::Waiting(text) => shown.suspend(|| warn(text, json)),
-            _ => {}
         }
         let readings = counted(HumanCount(state.readings), "reading");
         shown.show(format!("{}, {readings} listed", state.stage));
     };
-    let (options, first_retry_for) = (args.options(), args.retry.at_first().limit());
-    let closing = headcount_books::close_within(&options, first_retry_for, tell);
+    let shown = Arc::clone(&progress);
+    let on_wait = move |text: &str| shown.suspend(|| warn(text, json));
+    let service = connect(&args.node, &args.key, args.retry.retry_for_s, on_wait);
+    let (service, options) = (service.map_err(Error::Service)?, args.options());
+    let closing = headcount_books::close(&service, &options, tell);
     let closed = progress.during(closing).await;
     progress.clear();
     let closing = closed?;

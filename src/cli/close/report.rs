@@ -7,8 +7,8 @@ use std::io::IsTerminal;
 
 use headcount_books::{Closing, Error, Manifest, Total};
 use headcount_model::Decimal;
+use headcount_service_client::first_names;
 
-use crate::cli::client::meter_hint::names;
 use crate::cli::client::retry::warn;
 use crate::cli::counts::listing::visible;
 use crate::cli::output::print::print;
@@ -31,11 +31,11 @@ pub(super) fn caution(text: &str, json: bool) {
 pub(super) fn warnings(manifest: &Manifest) -> Vec<String> {
     let Manifest { busy, missing, .. } = manifest;
     let busy = (!busy.is_empty()).then(|| {
-        let busy = names(busy.iter());
+        let busy = first_names(busy.iter());
         format!("still changing, so closed as last read; the next closing has the rest: {busy}")
     });
     let missing = (!missing.is_empty()).then(|| {
-        let missing = names(missing.iter());
+        let missing = first_names(missing.iter());
         format!("billed as the service has it now, by --refund-missing: {missing}")
     });
     [busy, missing].into_iter().flatten().collect()
@@ -169,7 +169,7 @@ pub(super) fn print_tables(closing: &Closing, is_dry_run: bool) -> Result<bool, 
     let footer =
         final_before.map(|end| format!("Periods before {} are final.\n", date(end).unwrap_or(end)));
     let erased = (!erased.is_empty()).then(|| {
-        let erased = names(erased.iter());
+        let erased = first_names(erased.iter());
         format!("Erased, so what is billed is final, and nothing is refunded: {erased}\n")
     });
     Ok((is_dry_run || print(&place))

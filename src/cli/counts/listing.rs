@@ -12,7 +12,7 @@ pub(crate) use headcount_model::csv_field;
 
 /// A format of the list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Layout {
+pub(crate) enum ListFormat {
     /// Tab-separated lines, as `headcount count` prints.
     Text,
     /// One JSON object.
@@ -21,7 +21,7 @@ pub(crate) enum Layout {
     Ndjson,
 }
 
-impl Layout {
+impl ListFormat {
     /// The header of the list.
     pub(crate) fn head(self) -> &'static str {
         match self {

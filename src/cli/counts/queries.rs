@@ -10,14 +10,19 @@ use std::path::Path;
 use serde::Serialize;
 use serde_json::json;
 
+use crate::cli::client::connect::{connect, public_client};
 use crate::cli::client::meter_hint::MeterHint;
-use crate::cli::client::retry::{retried, warn};
+use crate::cli::client::retry::warn;
 use crate::cli::output::print::{print, print_json};
 use crate::cli::{CountArgs, HealthArgs, Purpose};
 use crate::config::StoreArgs;
-use crate::node::{self, FoundBackup, NodeError, Recount};
+use crate::node::Recount;
+use headcount_backup::FoundBackup;
 use headcount_calendar::UtcTime;
-use headcount_client::{ClientError, CountsRequest, HealthCheck, PublicClient, TenantCount};
+use headcount_client::{ClientError, CountsParams, HealthCheck, TenantCount};
+use headcount_data_dir::consistency::check_dir;
+use headcount_data_dir::partition_dirs::stores_in;
+use headcount_data_dir::{DirError, repair};
 use headcount_model::Partitioning;
 use headcount_model::plural::{counted, counted_as};
 
@@ -42,23 +47,32 @@ struct Row {
 ///
 /// # Errors
 /// The coordinator does not return the counts.
-pub async fn count(args: CountArgs) -> Result<bool, ClientError> {
+pub(crate) async fn count(args: CountArgs) -> Result<bool, ClientError> {
     let may_be_inexact = args.consistency.as_deref() == Some("eventual");
-    let request = CountsRequest {
-        tenants: args.tenants,
-        consistency: args.consistency,
-        after: args.after,
-    };
-    let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
-    let read = async || client.counts_and_erased(&request).await;
+    let mut params = CountsParams::new(&args.tenants);
+    params = args
+        .consistency
+        .iter()
+        .fold(params, CountsParams::consistency);
+    params = args.after.iter().fold(params, CountsParams::after);
     // Scripts rely on a failure being one line.
-    let tell = |text: &str| {
+    let tell = move |text: &str| {
         if std::io::stderr().is_terminal() {
             warn(text, args.json);
         }
     };
-    let counts = retried(args.retry, tell, read).await?;
-    let exact = counts.iter().all(|(row, _)| row.exact);
+    let service = connect(&args.node, &args.key, args.retry.retry_for_s, tell)?;
+    let mut counts = service.retried(|| service.api.counts_with(&params)).await?;
+    let is_exact = |counts: &[(TenantCount, bool)]| counts.iter().all(|(row, _)| row.exact);
+    if !may_be_inexact && !is_exact(&counts) {
+        // A strong read is exact or fails with the cause, so the usual retries apply to it.
+        let strong = params.clone().consistency("strong");
+        match service.retried(|| service.api.counts_with(&strong)).await {
+            Ok(again) => counts = again,
+            Err(error) => warn(&format!("the counts are not exact: {error}"), args.json),
+        }
+    }
+    let exact = is_exact(&counts);
     let is_whole = counts
         .iter()
         .all(|(row, _)| row.missing_partitions.is_empty());
@@ -80,7 +94,7 @@ pub async fn count(args: CountArgs) -> Result<bool, ClientError> {
     if !print(&text) {
         return Ok(false);
     }
-    let meters = MeterHint::new(&client, &args.node);
+    let meters = MeterHint::new(&service.api, &args.node);
     if let Some(hint) = meters.for_tenants(&empty).await {
         warn(&hint, false);
     }
@@ -102,14 +116,14 @@ pub(crate) fn exactness(row: &TenantCount) -> String {
 ///
 /// # Errors
 /// The node is not healthy or does not answer.
-pub async fn health(args: HealthArgs) -> Result<bool, ClientError> {
+pub(crate) async fn health(args: HealthArgs) -> Result<bool, ClientError> {
     let check = match args.ready {
         None => HealthCheck::Runs,
         Some(None) => HealthCheck::Ready,
         Some(Some(Purpose::Writes)) => HealthCheck::ReadyForWrites,
         Some(Some(Purpose::Reads)) => HealthCheck::ReadyForReads,
     };
-    let status = PublicClient::new(&args.node.url)?.health(check).await?;
+    let status = public_client(&args.node, "")?.health(check).await?;
     Ok(if args.json {
         print_json(&json!({ "status": status }))
     } else {
@@ -135,9 +149,9 @@ Back up again: that replaces the damaged files. Without the service or another c
 ///
 /// # Errors
 /// The store can't be read.
-pub fn verify(store: &StoreArgs) -> Result<bool, NodeError> {
+pub(crate) fn verify(store: &StoreArgs) -> Result<bool, DirError> {
     let is_intact = verify_stores(store)?;
-    Ok(match node::check_dir(&store.dir.data_dir) {
+    Ok(match check_dir(&store.dir.data_dir) {
         Ok(note) => note.is_none_or(|note| print(&format!("{note}\n"))) && is_intact,
         Err(misfit) => {
             let _ = print(&format!("{misfit}\n"));
@@ -146,7 +160,7 @@ pub fn verify(store: &StoreArgs) -> Result<bool, NodeError> {
     })
 }
 
-fn verify_stores(store: &StoreArgs) -> Result<bool, NodeError> {
+fn verify_stores(store: &StoreArgs) -> Result<bool, DirError> {
     let (data_dir, memory_bytes) = (&store.dir.data_dir, store.memory_mb);
     let backup = FoundBackup::at(data_dir)?;
     for warning in backup.iter().flat_map(|backup| &backup.warnings) {
@@ -157,7 +171,7 @@ fn verify_stores(store: &StoreArgs) -> Result<bool, NodeError> {
             backup.stores.clone(),
             backup.partitioning.map(Partitioning::count),
         ),
-        None => node::stores_in(data_dir)?,
+        None => stores_in(data_dir)?,
     };
     let Some(count) = count else {
         return Ok(verify_store(data_dir, backup.as_ref(), memory_bytes)?.is_some());
@@ -198,8 +212,8 @@ fn unfinished_expiry(partitions: &[Recount]) -> Option<String> {
     let greatest = horizons().max()?;
     horizons().any(|horizon| horizon < greatest).then(|| {
         format!(
-            "an expiry has reached only some partitions; once the service runs, finish it with \
-             `headcount expire --before {}`, which cannot be undone",
+            "an expiry has reached only some partitions; the service completes it when it starts. \
+             Then remove the readings from disk with `headcount expire --before {}`",
             UtcTime(greatest.ms())
         )
     })
@@ -210,13 +224,13 @@ fn verify_store(
     dir: &Path,
     backup: Option<&FoundBackup>,
     memory_bytes: usize,
-) -> Result<Option<Recount>, NodeError> {
+) -> Result<Option<Recount>, DirError> {
     let (verified, remedy) = match backup {
         Some(_) => (
             FoundBackup::verify(dir, memory_bytes)?,
             AFTER_DAMAGE_OF_BACKUP,
         ),
-        None => (node::verify(dir, memory_bytes)?, AFTER_DAMAGE),
+        None => (repair::verify(dir, memory_bytes)?, AFTER_DAMAGE),
     };
     let report = match verified {
         Ok(report) => report,

@@ -1,19 +1,15 @@
 //! Sums a load's readings by meter, and the amounts dropped because of repeated ids.
 //!
-//! Invariant: the first [`COMPARED_MAX`] values are deduplicated by the service's own rule, so the
-//! totals match the service's for tenants that have no other readings.
+//! Invariant: once repeats are taken out, the totals match the service's for tenants that have no
+//! other readings.
 
-use std::collections::{BTreeMap, HashMap};
-use std::hash::{BuildHasher, RandomState};
+use std::collections::BTreeMap;
 
 use headcount_import::{Reading, ReadingOptions};
-use headcount_model::plural::{agree, counted_as};
-use headcount_model::{Decimal, Version};
+use headcount_model::Decimal;
+use headcount_model::plural::{agree, counted, counted_as};
 use indicatif::HumanCount;
 use serde::Serialize;
-
-/// Maximum number of values that are kept to notice repeated ids. Each takes about 100 bytes.
-const COMPARED_MAX: usize = 900_000;
 
 /// Maximum number of meters that get a total. Only rows with meters of their own can have more.
 const METERS_MAX: usize = 1_000;
@@ -48,8 +44,7 @@ impl AmountsSummary {
             text += ", and more meters";
         }
         if !self.all_compared {
-            let most = HumanCount(COMPARED_MAX as u64);
-            text += &format!(" (only the ids of the first {most} values are checked for repeats)");
+            text += " (not all rows were compared, so repeated ids may count twice here)";
         }
         if !self.left_out_totals.is_empty() {
             text += &format!(
@@ -72,7 +67,7 @@ fn listed(sums: &Sums) -> String {
     Vec::from_iter(sums.iter().map(|(meter, sum)| format!("{meter} {sum}"))).join(", ")
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Meter {
     total: Decimal,
     left_out: Decimal,
@@ -80,34 +75,18 @@ struct Meter {
     of_nulls: Option<Decimal>,
 }
 
-/// The winning version of a value. Dimensions only break ties, so their hash is enough.
-struct Kept {
-    version: Version,
-    dimensions: u32,
-    /// The last argument that had the id.
-    argument: u32,
-}
-
-/// The amounts of a load.
-#[derive(Default)]
+/// The amounts of a load. The counts of rows are those of [`AmountsSummary`].
+#[derive(Clone, Default)]
 pub(super) struct Amounts {
     meters: BTreeMap<String, Meter>,
     more_meters: bool,
-    as_posted: bool,
-    /// The winning versions, keyed by the hash of tenant, id and meter.
-    counting: HashMap<u64, Kept>,
-    hasher: RandomState,
-    argument: u32,
-    is_full: bool,
-    shared: u64,
-    repeated: u64,
-    /// The number of rows with an id seen before, and whether any had a different revision.
-    met_again: u64,
-    has_revised: bool,
-    /// Whether a repeat differs from the row that it repeats.
-    has_differing: bool,
-    /// Location and id of the first differing repeat, or else of the first repeat.
-    first_repeat: Option<(String, String)>,
+    /// `None` if no ids were compared, as ids that are made of their rows need not be.
+    pub all_compared: Option<bool>,
+    pub shared: u64,
+    pub repeated: u64,
+    /// The number of rows with an id seen before, and whether any was no exact copy.
+    pub met_again: u64,
+    pub has_rivals: bool,
 }
 
 impl Amounts {
@@ -115,22 +94,7 @@ impl Amounts {
         let meters = options.iter().flat_map(|options| &options.values);
         Self {
             meters: (meters.map(|column| (column.name.clone(), Meter::default()))).collect(),
-            as_posted: options.is_some_and(|options| options.as_posted),
             ..Self::default()
-        }
-    }
-
-    pub(super) fn end_argument(&mut self) {
-        self.argument += 1;
-    }
-
-    /// Adds a reading whose id is made of its row, and so can't repeat within an argument.
-    pub(super) fn add_row(&mut self, reading: &Reading<'_>, is_shared: bool) {
-        self.shared += u64::from(is_shared);
-        for (name, value) in values(reading).filter(|_| !is_shared) {
-            if let Some(meter) = self.meters.get_mut(name) {
-                meter.total = meter.total + value;
-            }
         }
     }
 
@@ -141,63 +105,31 @@ impl Amounts {
         }
     }
 
-    /// Adds a reading with an id of its own.
-    pub(super) fn add(&mut self, reading: &Reading<'_>, file: &str, line: u64) {
-        let Some(version) = version(reading) else {
-            return;
-        };
-        let (mut is_shared, mut is_repeat, mut differs) = (false, false, false);
-        let mut is_revised = false;
-        let (dimensions, argument) = (
-            self.hasher.hash_one(reading.dimensions) as u32,
-            self.argument,
-        );
-        for (name, value) in values(reading) {
-            if self.meters.len() < METERS_MAX && !self.meters.contains_key(name) {
-                self.meters.insert(name.to_owned(), Meter::default());
-            }
-            let Some(meter) = self.meters.get_mut(name) else {
+    pub(super) fn add(&mut self, reading: &Reading<'_>) {
+        for (name, total) in values(reading) {
+            if let Some(meter) = self.meters.get_mut(name) {
+                meter.total = meter.total + total;
+            } else if self.meters.len() < METERS_MAX {
+                self.meters.insert(
+                    name.to_owned(),
+                    Meter {
+                        total,
+                        ..Meter::default()
+                    },
+                );
+            } else {
                 self.more_meters = true;
-                continue;
-            };
-            let key = (self.hasher).hash_one((reading.tenant, reading.id, name));
-            let new = || Kept {
-                version: version.clone(),
-                dimensions,
-                argument,
-            };
-            let Some(kept) = self.counting.get_mut(&key) else {
-                meter.total = meter.total + value;
-                self.is_full = self.counting.len() >= COMPARED_MAX;
-                self.counting.extend((!self.is_full).then(|| (key, new())));
-                continue;
-            };
-            let is_same = kept.version == version;
-            if std::mem::replace(&mut kept.argument, argument) != argument && is_same {
-                is_shared = true;
-                continue;
-            }
-            // A revision is meant to replace the others.
-            let is_meant = kept.version.parts().revision != reading.revision;
-            is_revised |= is_meant;
-            differs |= !(is_meant || is_same && kept.dimensions == dimensions);
-            let mut lost = value;
-            if version < kept.version {
-                lost = kept.version.parts().value(name).unwrap_or_default();
-                *kept = new();
-            }
-            meter.total = meter.total + value + -lost;
-            if !is_meant {
-                (meter.left_out, is_repeat) = (meter.left_out + lost, true);
             }
         }
-        self.shared += u64::from(is_shared && !is_repeat);
-        self.repeated += u64::from(is_repeat);
-        self.met_again += u64::from(is_shared || is_repeat || is_revised);
-        self.has_revised |= is_revised;
-        if is_repeat && self.first_repeat.is_none() || differs && !self.has_differing {
-            self.first_repeat = Some((format!("{file}, line {line}"), reading.id.to_owned()));
-            self.has_differing = differs;
+    }
+
+    /// Takes out a value that another row replaces, by a revision or else as its repeat.
+    pub(super) fn take_out(&mut self, meter: &str, value: Decimal, is_repeat: bool) {
+        if let Some(meter) = self.meters.get_mut(meter) {
+            meter.total = meter.total + -value;
+            if is_repeat {
+                meter.left_out = meter.left_out + value;
+            }
         }
     }
 
@@ -206,49 +138,15 @@ impl Amounts {
         Sums::from_iter(meters.map(|(name, meter)| (name.clone(), sum(meter).to_string())))
     }
 
-    /// The warning about repeated ids, if any. A void is permanent, so the warning suggests one
-    /// only after differing rows were posted, and only together with new ids.
-    pub(super) fn warning(&self, is_posted: bool) -> Option<String> {
-        let (place, id) = self.first_repeat.as_ref()?;
-        let least = if self.is_full { "at least " } else { "" };
-        let rows = agree(self.repeated, "row", "rows");
-        let other_ids = if self.as_posted {
-            "give each its own id"
-        } else {
-            "use --id-from-row, or an id of several columns, as in --id-column invoice,line"
-        };
-        let void = if is_posted {
-            "; then void all of this load's ids, by this command with void --readings in place \
-                 of load"
-        } else {
-            ""
-        };
-        let remedy = if self.has_differing {
-            format!(
-                "If one row corrects the other, it needs a greater revision, as by \
-                 --revision-column. If each row is to count, {other_ids}{void}"
-            )
-        } else {
-            "All of them are exact copies, so the totals are right unless equal rows are \
-                      different readings"
-                .to_owned()
-        };
-        Some(format!(
-            "{place}: the id {id:?} repeats. An id counts once, which leaves out {least}{} {rows} \
-             with {}. {remedy}",
-            HumanCount(self.repeated),
-            listed(&self.sums(|meter| meter.left_out)),
-        ))
+    /// The rows and the amounts that repeats leave out.
+    pub(super) fn left_out_text(&self) -> String {
+        let rows = counted(HumanCount(self.repeated), "row");
+        format!("{rows} with {}", listed(&self.sums(|meter| meter.left_out)))
     }
 
     /// An upper bound on the rows that conflict with, or are outranked by, this load's other rows.
     pub(super) fn rivals(&self) -> u64 {
-        u64::from(self.has_differing || self.has_revised) * self.met_again
-    }
-
-    /// Whether the load corrects its own rows, and has too many to count those.
-    pub(super) fn has_unknown_rivals(&self) -> bool {
-        self.is_full && self.has_revised
+        u64::from(self.has_rivals) * self.met_again
     }
 
     pub(super) fn has_left_out(&self) -> bool {
@@ -265,7 +163,7 @@ impl Amounts {
             left_out_totals: (self.meters.iter())
                 .filter_map(|(name, meter)| Some((name.clone(), meter.of_nulls?.to_string())))
                 .collect(),
-            all_compared: !self.is_full,
+            all_compared: self.all_compared != Some(false),
             more_meters: self.more_meters,
         })
     }
@@ -275,11 +173,4 @@ impl Amounts {
 pub(super) fn values<'r>(reading: &Reading<'r>) -> impl Iterator<Item = (&'r str, Decimal)> {
     let values = reading.columns.values.iter().zip(reading.values);
     values.filter_map(|(meter, value)| Some((meter.name.as_str(), (*value)?)))
-}
-
-/// The reading's version; `None` without values, as in a void.
-fn version(reading: &Reading<'_>) -> Option<Version> {
-    let rank = (reading.revision, reading.time_ms?.unsigned_abs());
-    let mut values = Vec::from_iter(values(reading));
-    Version::new(rank, &mut values, &mut [("", ""); 0]).ok()
 }

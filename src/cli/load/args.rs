@@ -9,14 +9,13 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, FromArgMatches};
 use headcount_calendar::zone;
 use headcount_import::{
     Encoding, Format, NamedColumn, Options, Quotes, ReadingOptions, TimeFormat, TimeOptions,
-    parse_delimiter, parse_encoding,
+    TimeSuffix, parse_delimiter, parse_encoding,
 };
-use headcount_model::{REVISION_MAX, TenantName};
+use headcount_model::{PostKind, REVISION_MAX, TenantName};
 use headcount_units::{time, whole};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::cli::client::target::Target;
 use crate::cli::{KeyArgs, UrlArgs};
 
 const COLUMNS: &str = "Columns";
@@ -33,7 +32,7 @@ const JSONL: &str = "jsonl";
 /// The arguments of `headcount load`.
 #[derive(Debug, Clone, Args)]
 #[command(group = ArgGroup::new(TIMED).multiple(true))]
-pub struct LoadArgs {
+pub(crate) struct LoadArgs {
     /// The coordinator.
     #[command(flatten)]
     pub node: UrlArgs,
@@ -46,12 +45,13 @@ pub struct LoadArgs {
     /// Show the detected format, the first items and every problem, without posting anything.
     #[arg(long)]
     pub dry_run: bool,
-    /// Skip invalid rows instead of stopping. Skipped rows are reported, and make the exit status
-    /// 1.
+    /// Skip invalid rows instead of refusing their file. Skipped rows are reported, and make the
+    /// exit status 1.
     #[arg(long)]
     pub skip_invalid: bool,
     /// How a quote is escaped inside a quoted field. With none, quotes are ordinary characters.
-    #[arg(long, value_name = "HOW", default_value = "doubled", value_parser = quotes())]
+    #[arg(long, value_name = "HOW", default_value = "doubled", 
+          value_parser = one_of(Quotes::ALL, Quotes::name))]
     pub quotes: Quotes,
     /// Items per request.
     #[arg(long, value_name = "N", default_value = "10000",
@@ -89,6 +89,15 @@ pub struct LoadArgs {
     #[arg(long = "null", value_name = "TEXT", help_heading = COLUMNS)]
     #[arg(allow_negative_numbers = true)]
     pub nulls: Vec<String>,
+    /// Text that counts as written, although it looks like a missing value, an error, a row of
+    /// totals or a rounded number, such as NA for Namibia. Repeatable.
+    #[arg(long = "literal", value_name = "TEXT", help_heading = COLUMNS)]
+    #[arg(allow_negative_numbers = true)]
+    pub literals: Vec<String>,
+    /// Keep tenants apart that differ only in letter case, Unicode form, outer spaces or a final
+    /// period, instead of refusing their files.
+    #[arg(long, help_heading = COLUMNS)]
+    pub distinct_tenants: bool,
     /// Column that holds the time, which makes the rows events for `headcount usage`. Accepts
     /// dates, times such as 2025-05-01T12:00:00Z, and Unix times. To join a date column and a time
     /// column, list both, as in Date,Time.
@@ -98,11 +107,17 @@ pub struct LoadArgs {
     #[arg(long, value_name = "ZONE", help_heading = TIMES, requires = TIMED,
           value_parser = zone)]
     pub tz: Option<TimeZone>,
-    /// Format of the times: a strptime pattern such as '%d/%m/%Y %H:%M', excel or excel1904 for
-    /// spreadsheet serial dates, or ticks for .NET ticks.
+    /// Format of the times, if the column does not show it: a strptime pattern such as '%d/%m/%Y',
+    /// which a time of day may follow, excel or excel1904 for spreadsheet serial dates, or ticks
+    /// for .NET ticks.
     #[arg(long, value_name = "FORMAT", help_heading = TIMES, requires = TIMED,
           value_parser = TimeFormat::new)]
     pub time_format: Option<TimeFormat>,
+    /// What -09:00 means in 08:00-09:00, if the column does not show it. A range counts at its
+    /// start.
+    #[arg(long, value_name = "MEANING", help_heading = TIMES, requires = TIMED,
+          value_parser = one_of(TimeSuffix::ALL, TimeSuffix::name))]
+    pub time_suffix: Option<TimeSuffix>,
     /// Whether the rows are readings in the form of a post.
     #[command(flatten)]
     pub as_posted: AsPosted,
@@ -116,8 +131,7 @@ pub struct LoadArgs {
     #[arg(long = "dimension-column", value_name = "[NAME=]COLUMN", help_heading = READINGS,
           requires = "value_columns", value_parser = NamedColumn::new)]
     pub dimension_columns: Vec<NamedColumn>,
-    /// Decimal separator of amounts written as text: '.' or ','. Setting it also allows formatted
-    /// amounts, such as 1,137 or 1.137,50, $5.00 and (5.00).
+    /// Decimal separator of amounts written as text, if their column does not show it: '.' or ','.
     #[arg(long, value_name = "CHAR", help_heading = READINGS, requires = "value_columns",
           value_parser = decimal)]
     pub decimal: Option<char>,
@@ -130,23 +144,26 @@ pub struct LoadArgs {
     #[arg(long, value_name = "COLUMN", help_heading = READINGS, requires = "value_columns",
           conflicts_with = "revision")]
     pub revision_column: Option<String>,
-    /// Exit with 0 even if readings differ from stored ones with the same id and revision, or if
-    /// corrections lose against a greater revision.
+    /// Accept readings that differ from other rows or from stored readings with the same id and
+    /// revision, and corrections that lose against a greater revision.
     #[arg(long, help_heading = READINGS)]
     pub allow_conflicts: bool,
     /// Derive each id from the row's content, for files without ids. Identical rows within one file
-    /// or folder all count, but overlapping exports count once. Uses up to 100 bytes of memory per
-    /// row, for at most 20 million rows.
+    /// all count, but rows that several arguments share count once. For at most 20 million rows.
     #[arg(long, help_heading = READINGS, requires = "value_columns", conflicts_with = "id_column")]
     pub id_from_row: bool,
+    /// The files of a folder or a zip are the parts of one export: identical rows in several of
+    /// them all count.
+    #[arg(long, help_heading = READINGS, requires = "id_from_row")]
+    pub parts: bool,
     /// Format of the files.
     #[arg(long, value_name = "FORMAT", help_heading = DETECTED, value_parser = formats())]
     pub format: Option<String>,
     /// Field separator: a character, or the word tab.
     #[arg(long, value_name = "CHAR", help_heading = DETECTED, value_parser = parse_delimiter)]
     pub delimiter: Option<u8>,
-    /// Encoding of files without a byte order mark, such as windows-1252. UTF-8 and UTF-16 are
-    /// detected.
+    /// Encoding of files without a byte order mark, such as windows-1252 or utf-16le. Defaults
+    /// to utf-8.
     #[arg(long, value_name = "NAME", help_heading = DETECTED, value_parser = parse_encoding)]
     pub encoding: Option<Encoding>,
     /// Sheet to read from an xlsx workbook.
@@ -160,7 +177,7 @@ pub struct LoadArgs {
 /// The flag `--readings` of `load`. `void` has the same arguments, and a flag of its own by that
 /// name.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct AsPosted(pub bool);
+pub(crate) struct AsPosted(pub bool);
 
 impl FromArgMatches for AsPosted {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
@@ -212,14 +229,17 @@ fn formats() -> PossibleValuesParser {
     Format::ALL.map(value).into()
 }
 
-fn quotes() -> impl TypedValueParser<Value = Quotes> {
-    let named = |name| {
-        Quotes::ALL
-            .into_iter()
-            .find(|quotes| quotes.name() == name)
-            .unwrap_or_default()
+/// A parser of the `name`s of `all`.
+fn one_of<T: Copy + Send + Sync + 'static, const N: usize>(
+    all: [T; N],
+    name: fn(T) -> &'static str,
+) -> impl TypedValueParser<Value = T> {
+    let named = move |given: String| {
+        all.into_iter()
+            .find(|one| name(*one) == given)
+            .ok_or("unknown")
     };
-    PossibleValuesParser::new(Quotes::ALL.map(Quotes::name)).map(named)
+    PossibleValuesParser::new(all.map(name)).try_map(named)
 }
 
 impl LoadArgs {
@@ -233,6 +253,8 @@ impl LoadArgs {
             || self.no_header
             || self.quotes != Quotes::default()
             || !self.nulls.is_empty()
+            || !self.literals.is_empty()
+            || self.distinct_tenants
             || self.format.is_some()
             || self.delimiter.is_some()
             || self.encoding.is_some()
@@ -245,7 +267,7 @@ impl LoadArgs {
         self.as_posted.0 || !self.value_columns.is_empty()
     }
 
-    pub(super) fn options(&self, target: Target) -> Options {
+    pub(super) fn options(&self, target: PostKind) -> Options {
         // Readings from a file never default to the current time.
         let default_time = self.has_values().then(|| "time".to_owned());
         Options {
@@ -265,7 +287,7 @@ impl LoadArgs {
             tenant_column: self.tenant_column.clone(),
             tenant: self.tenant.as_ref().map(|name| name.as_str().to_owned()),
             nulls: self.nulls.clone(),
-            skip_invalid: self.skip_invalid,
+            literals: self.literals.clone(),
             for_void: target.is_void(),
             time: self
                 .time_column
@@ -275,6 +297,7 @@ impl LoadArgs {
                     column,
                     zone: self.tz.clone(),
                     format: self.time_format.clone(),
+                    suffix: self.time_suffix,
                 }),
             readings: target.is_of_readings().then(|| ReadingOptions {
                 values: self.value_columns.clone(),

@@ -8,11 +8,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use headcount_import::{NamedColumn, Reading};
-use headcount_model::{Decimal, Horizon};
+use headcount_model::{Decimal, Horizon, JsonWriter, PostKind, Version};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
-
-use crate::cli::client::target::Target;
 
 /// A batch of items from a file, ready to be posted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,25 +17,11 @@ pub(super) struct SourceBatch {
     /// The file's name.
     pub file: Arc<str>,
     /// The route that the batch is posted to.
-    pub target: Target,
+    pub target: PostKind,
     /// Line of each item in the file, from 1; the first line of a CSV record.
     pub lines: Vec<u64>,
     /// NDJSON: one line per item, each with a line end.
     pub body: Bytes,
-}
-
-/// Whether a reading is meant to replace what is stored. An original is not, and neither is the
-/// sweep of a reservation (revision 1, zeros, no dimensions), which must lose to a settlement.
-pub(super) fn is_correction(
-    revision: u64,
-    mut amounts: impl Iterator<Item = Decimal>,
-    has_dimensions: bool,
-) -> bool {
-    match revision {
-        0 => false,
-        1 => has_dimensions || amounts.any(|amount| amount != Decimal::default()),
-        _ => true,
-    }
 }
 
 /// Appends the line of a valid item to a body. Its time is in Unix seconds.
@@ -51,48 +34,61 @@ pub(super) fn write_item(body: &mut Vec<u8>, id: &str, tenant: &str, time: Optio
 pub(super) fn write_reading(body: &mut Vec<u8>, reading: &Reading<'_>) {
     let options = reading.columns;
     write_keys(body, reading.id, reading.tenant, reading.time_ms);
-    let values = reading
-        .values
-        .iter()
-        .map(|amount| amount.map(|decimal| decimal.to_string()));
-    write_named(body, b",\"values\":", &options.values, values);
-    let dimensions = reading.dimensions.iter();
-    let dimensions = dimensions.map(|text| Some(text).filter(|text| !text.is_empty()));
-    write_named(body, b",\"dimensions\":", &options.dimensions, dimensions);
+    let mut json = JsonWriter::new(body);
+    let values = reading.values.iter().copied();
+    write_named(
+        &mut json,
+        r#","values":{"#,
+        &options.values,
+        values,
+        |json, value| {
+            json.amount(Some(value));
+        },
+    );
+    let texts = reading.dimensions.iter();
+    let texts = texts.map(|text| Some(text).filter(|text| !text.is_empty()));
+    write_named(
+        &mut json,
+        r#","dimensions":{"#,
+        &options.dimensions,
+        texts,
+        |json, text| {
+            json.string(text);
+        },
+    );
     if let revision @ 1.. = reading.revision {
         body.extend_from_slice(format!(",\"revision\":{revision}").as_bytes());
     }
     body.extend_from_slice(b"}\n");
 }
 
-/// Appends a field whose value is an object of the texts that are present, if any is.
-fn write_named(
-    body: &mut Vec<u8>,
-    field: &[u8],
+/// Appends an object of the values that are present, if any is. `opening` ends with its brace.
+#[inline]
+fn write_named<T>(
+    json: &mut JsonWriter<'_>,
+    opening: &str,
     columns: &[NamedColumn],
-    texts: impl Iterator<Item = Option<impl AsRef<str>>>,
+    values: impl Iterator<Item = Option<T>>,
+    write: impl Fn(&mut JsonWriter<'_>, T),
 ) {
-    let mut is_open = false;
-    for (column, text) in columns.iter().zip(texts) {
-        let Some(text) = text else { continue };
-        body.extend_from_slice(if is_open { b"" } else { field });
-        body.push(if is_open { b',' } else { b'{' });
-        let _ = serde_json::to_writer(&mut *body, &column.name);
-        body.push(b':');
-        let _ = serde_json::to_writer(&mut *body, text.as_ref());
-        is_open = true;
+    let named = columns.iter().zip(values);
+    let mut present = named
+        .filter_map(|(column, value)| Some((&column.name, value?)))
+        .peekable();
+    if present.peek().is_some() {
+        let member = |json: &mut JsonWriter<'_>, (name, value): (&String, T)| {
+            write(json.string(name).raw(":"), value);
+        };
+        json.raw(opening).each(present, member).raw("}");
     }
-    body.extend(is_open.then_some(b'}'));
 }
 
 /// Opens an object with id, tenant and time. The service infers the time's unit from its magnitude.
 #[inline]
 fn write_keys(body: &mut Vec<u8>, id: &str, tenant: &str, time: Option<i64>) {
-    for (opening, value) in [(&b"{\"id\":"[..], id), (b",\"tenant\":", tenant)] {
-        body.extend_from_slice(opening);
-        // Writing a string to memory can't fail.
-        let _ = serde_json::to_writer(&mut *body, value);
-    }
+    let mut json = JsonWriter::new(body);
+    json.raw(r#"{"id":"#).string(id);
+    json.raw(r#","tenant":"#).string(tenant);
     if let Some(time) = time {
         body.extend_from_slice(b",\"time\":");
         let _ = serde_json::to_writer(&mut *body, &time);
@@ -130,22 +126,24 @@ impl SourceBatch {
         }
     }
 
-    /// The readings that are [corrections](is_correction).
+    /// The readings that are [corrections](headcount_model::VersionParts::is_correction).
     pub(super) fn corrections(&self) -> Self {
         #[derive(Deserialize)]
         struct Revised {
             #[serde(default)]
             revision: u64,
             values: BTreeMap<String, Decimal>,
-            dimensions: Option<IgnoredAny>,
+            #[serde(default)]
+            dimensions: BTreeMap<String, String>,
         }
         let corrects = |item: &Bytes| {
             serde_json::from_slice(item).is_ok_and(|row: Revised| {
-                is_correction(
-                    row.revision,
-                    row.values.into_values(),
-                    row.dimensions.is_some(),
-                )
+                let (values, dimensions) = (
+                    &mut Vec::from_iter(row.values),
+                    &mut Vec::from_iter(row.dimensions),
+                );
+                let version = Version::new((row.revision, 0), values, dimensions);
+                version.is_ok_and(|version| version.parts().is_correction())
             })
         };
         let others = self.items().enumerate().filter(|(_, item)| !corrects(item));
@@ -182,7 +180,7 @@ mod tests {
         let body: String = lines.iter().map(|line| format!("item {line}\n")).collect();
         SourceBatch {
             file: "a".into(),
-            target: Target::Items,
+            target: PostKind::Items,
             lines: lines.to_vec(),
             body: body.into(),
         }

@@ -1,30 +1,28 @@
 //! Groups the items of files into batches, and reports the reader's other events.
 //!
 //! Invariant: every item is in exactly one batch, in order, and waits for others at most
-//! [`AGE_MAX`]. A batch has items of one file, for one path of the service.
+//! [`AGE_MAX`]. A batch has items of one file, for one path of the service. [`Message::Checked`] is
+//! sent only after all files have passed, or before the first batch of a pipe of text.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use headcount_import::{Detected, Event, Problem, ReadError, Reading, RowIds, Shown, Warning};
-use headcount_model::plural::agree;
-use indicatif::HumanCount;
+use headcount_import::{Detected, Event, Problem, ReadError, Reading, Shown, Warning};
+use headcount_model::PostKind;
 use tokio::sync::mpsc;
 
 use super::Load;
 use super::batch::{SourceBatch, write_item, write_reading};
-use super::overlaps::Overlaps;
+use super::checks::Checks;
+use super::files::SourceError;
+use super::held::Message;
 use super::summary::TimeRange;
 use super::voids::{Check, shown_by_item, shown_by_reading};
-use crate::cli::client::target::Target;
 
 /// Size in bytes at which a batch is full, far below the service's limit on request bodies.
 const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// How long an item waits for its batch to fill.
 const AGE_MAX: Duration = Duration::from_secs(1);
-/// How long to keep reading a pipe after a failure, to improve the suggested fix.
-const LOOK_AHEAD_MAX: Duration = Duration::from_secs(2);
 /// Items of each argument that a dry run shows.
 const PREVIEW_ITEMS_MAX: u64 = 5;
 
@@ -32,24 +30,25 @@ const ARE_READINGS: &str = "the rows look like readings, but this would void the
     with the same ids; add --readings. If you do mean items, name their ids with --id-column. A \
     void cannot be undone";
 
+const ALL_SKIPPED: &str = "none of its files has the columns";
+
 /// Collects items into batches.
 pub(super) struct Cutter<'a> {
     load: &'a Load,
-    batches: &'a mpsc::Sender<SourceBatch>,
+    messages: &'a mpsc::Sender<Message>,
     /// The file, or the member of an archive, that is being read.
     pub file: Arc<str>,
     progress: FileProgress,
     argument: ArgumentProgress,
-    target: Target,
+    target: PostKind,
     body: Vec<u8>,
     lines: Vec<u64>,
     /// When the batch got its first item.
     begun: Instant,
     times: TimeRange,
-    row_ids: RowIds,
-    /// The count of rows also seen in other files, as of the start of the current argument.
-    in_other_files: u64,
-    overlaps: Overlaps,
+    checks: Checks<'a>,
+    /// Whether [`Message::Checked`] was sent.
+    is_released: bool,
     /// In a void: the number of rows so far, and what the next row shows in unselected cells.
     rows: u64,
     shown: Shown,
@@ -67,12 +66,12 @@ struct FileProgress {
     may_seek: bool,
     has_items: bool,
     is_zone_unused: bool,
-    /// When the reader began only checking the file, without yielding items.
-    checked_since: Option<Instant>,
 }
 
 #[derive(Default)]
 struct ArgumentProgress {
+    is_pipe: bool,
+    has_skipped: bool,
     items: u64,
     has_rows: bool,
     /// The warning that a part has no rows. Spark writes such parts, so it is held back.
@@ -82,10 +81,10 @@ struct ArgumentProgress {
 }
 
 impl<'a> Cutter<'a> {
-    pub(super) fn new(load: &'a Load, batches: &'a mpsc::Sender<SourceBatch>) -> Self {
+    pub(super) fn new(load: &'a Load, messages: &'a mpsc::Sender<Message>) -> Self {
         Self {
             load,
-            batches,
+            messages,
             file: "".into(),
             progress: FileProgress::default(),
             argument: ArgumentProgress::default(),
@@ -94,9 +93,8 @@ impl<'a> Cutter<'a> {
             lines: Vec::new(),
             begun: Instant::now(),
             times: TimeRange::default(),
-            row_ids: RowIds::default(),
-            in_other_files: 0,
-            overlaps: Overlaps::default(),
+            checks: Checks::new(load),
+            is_released: false,
             rows: 0,
             shown: Shown::default(),
             is_zone_used: false,
@@ -104,57 +102,93 @@ impl<'a> Cutter<'a> {
         }
     }
 
-    /// Starts a file. The previous file's items must have been sent.
-    pub(super) fn begin_file(&mut self, name: &str, is_part: bool) {
+    /// Starts an argument. The files before a pipe do not wait for its end, which may never come.
+    pub(super) fn begin_argument(&mut self, is_pipe: bool) -> Result<(), SourceError> {
+        let sent = self.send();
+        sent.map_err(|error| SourceError::new(&self.file, error))?;
+        if is_pipe && !self.is_released && !self.file.is_empty() && !self.load.target.is_void() {
+            self.checks.check()?;
+            self.release()
+                .map_err(|error| SourceError::new(&self.file, error))?;
+        }
+        self.argument = ArgumentProgress {
+            is_pipe,
+            ..ArgumentProgress::default()
+        };
+        self.checks.begin_argument();
+        Ok(())
+    }
+
+    pub(super) fn begin_file(&mut self, name: &str, is_part: bool) -> Result<(), ReadError> {
+        self.send()?;
         self.file = name.into();
-        self.row_ids.begin_file();
+        self.checks.begin_file(&self.file);
         self.progress = FileProgress {
             is_part,
             ..FileProgress::default()
         };
+        Ok(())
     }
 
-    pub(super) fn end_argument(&mut self, name: &str) {
-        let (load, in_other_files) = (self.load, self.row_ids.in_other_files());
-        let repeated = in_other_files - std::mem::replace(&mut self.in_other_files, in_other_files);
-        if repeated > 0 && !load.target.is_void() {
-            load.report.caution(&format!(
-                "{name}: its files share rows, of which {} {} again. That is right for the \
-                 parts of one export. Give overlapping exports as separate arguments, as in \
-                 exports/*. Loading again removes no row that has counted twice: the manual has \
-                 the remedy under \"A wrong load\"",
-                HumanCount(repeated),
-                agree(repeated, "counts", "count")
-            ));
-        }
-        if let Some((times, first)) = self.overlaps.end_argument() {
-            load.report.caution(&format!(
-                "{name}: it and an earlier argument have different rows at {} of their common \
-                 times, first at {}. All of these count, so a row with a restated cell counts \
-                 twice; if there are such, load only the latest export of each time",
-                HumanCount(times as u64),
-                load.args.shown_time(first)
-            ));
-        }
-        self.row_ids.end_argument();
-        self.load.amounts.lock().end_argument();
-        let ended = std::mem::take(&mut self.argument);
-        if let Some((file, example)) = ended.empty_part.filter(|_| !ended.has_rows) {
-            self.load.report.warning(&file, 1, Warning::Empty, &example);
-        }
+    fn begin_member(&mut self, name: &str) -> Result<(), ReadError> {
+        self.begin_file(name, true)?;
+        self.progress.may_seek = true;
+        Ok(())
     }
 
-    /// Reports the warnings that depend on all files.
-    pub(super) fn end_load(self) {
+    fn end_file(&mut self, lines: u64, trimmed: u64, waiting: u64) {
+        let totals = &self.load.totals;
+        totals.read_valid.add(waiting);
+        totals.lines.add(lines);
+        totals.trimmed.add(trimmed);
+        self.is_zone_used |= self.progress.has_items && !self.progress.is_zone_unused;
+    }
+
+    pub(super) fn end_argument(&mut self) -> Result<(), ReadError> {
+        match self.argument.empty_part.take() {
+            _ if self.argument.has_rows => {}
+            Some((file, example)) => self.load.report.warning(&file, 1, Warning::Empty, &example),
+            None if self.argument.has_skipped => return Err(ReadError::File(ALL_SKIPPED.into())),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Runs the checks that need all rows, and sends the last batch unless the load is refused. A
+    /// pipe's rows before its `failure` are loaded if they pass, as their writer can't send them
+    /// again.
+    pub(super) fn end_load(mut self, failure: Option<SourceError>) -> Result<(), SourceError> {
+        let checked = self.checks.check();
+        if checked.is_ok() && (failure.is_none() || self.is_streaming()) {
+            // The receiver reports why it has ended.
+            let _ = self.send().and_then(|()| self.release());
+        } else {
+            self.take_batch();
+        }
+        if let (Some(earlier), Err(_)) = (&failure, &checked) {
+            self.load.report.error(&earlier.to_string());
+        }
+        checked.and(failure.map_or(Ok(()), Err))?;
         if let Some((file, line, example)) = self.unused_zone.filter(|_| !self.is_zone_used) {
-            self.load
-                .report
-                .warning(&file, line, Warning::UnusedZone, &example);
+            (self.load.report).warning(&file, line, Warning::UnusedZone, &example);
         }
+        Ok(())
+    }
+
+    /// Whether rows are posted as they arrive. A void is permanent, so it awaits even a pipe's end.
+    fn is_streaming(&self) -> bool {
+        self.argument.is_pipe && !self.progress.may_seek && !self.load.target.is_void()
+    }
+
+    fn release(&mut self) -> Result<(), ReadError> {
+        if std::mem::replace(&mut self.is_released, true) {
+            return Ok(());
+        }
+        (self.messages.blocking_send(Message::Checked)).map_err(|_| ReadError::Stopped)
     }
 
     pub(super) fn take(&mut self, event: Event<'_>) -> Result<(), ReadError> {
-        let Load { totals, stop, .. } = self.load;
+        let Load { totals, report, .. } = self.load;
         let may_stop = self.progress.may_seek || matches!(event, Event::Checking);
         self.argument.has_rows |= matches!(
             event,
@@ -186,22 +220,29 @@ impl<'a> Cutter<'a> {
                 column,
                 kind,
                 value,
-            } => (self.load.report).dimension_warning(&self.file, line, column, kind, value),
-            Event::Member(name) => {
-                self.send()?;
-                self.begin_file(name, true);
-                self.progress.may_seek = true;
-            }
-            Event::Checking => drop(self.progress.checked_since.get_or_insert_with(Instant::now)),
+            } => report.dimension_warning(&self.file, line, column, kind, value),
+            Event::Member(name) => self.begin_member(name)?,
+            Event::Decided {
+                line,
+                example,
+                flag,
+            } => report.decided(&self.file, line, example, flag),
+            Event::Waiting { line, doubt } => report.waiting(&self.file, line, doubt),
+            Event::Currency {
+                line,
+                meter,
+                currency,
+            } => self.checks.add_currency(line, meter, currency)?,
+            Event::Checking => {}
             Event::Detected(detected) => self.detected(detected),
-            Event::End { lines, trimmed } => {
-                totals.lines.add(lines);
-                totals.trimmed.add(trimmed);
-                self.is_zone_used |= self.progress.has_items && !self.progress.is_zone_unused;
-            }
+            Event::End {
+                lines,
+                trimmed,
+                waiting,
+            } => self.end_file(lines, trimmed, waiting),
         }
-        if may_stop && stop.load(Ordering::Relaxed) {
-            Err(ReadError::Stopped)
+        if may_stop {
+            self.load.check_stop()
         } else {
             Ok(())
         }
@@ -254,6 +295,11 @@ impl<'a> Cutter<'a> {
                     .empty_part
                     .get_or_insert((file, example.to_owned()));
             }
+            Warning::Skipped => {
+                self.argument.has_skipped = true;
+                load.report
+                    .caution(&format!("{file}: {}", kind.message("it")));
+            }
             Warning::UnusedZone => {
                 self.progress.is_zone_unused = true;
                 self.unused_zone
@@ -283,10 +329,12 @@ impl<'a> Cutter<'a> {
         tenant: &str,
         time: Option<i64>,
     ) -> Result<(), ReadError> {
+        self.checks.add_tenant(line, tenant)?;
         // CloudEvents have times without `--time-column`.
         let target = match self.load.target {
-            Target::Voids => Target::Voids,
-            _ => Target::adding(time.is_some()),
+            PostKind::Voids => PostKind::Voids,
+            _ if time.is_some() => PostKind::Events,
+            _ => PostKind::Items,
         };
         if target != self.target {
             self.send()?;
@@ -296,34 +344,20 @@ impl<'a> Cutter<'a> {
             let shown = shown_by_item(time, &std::mem::take(&mut self.shown));
             self.note_for_check(line, [tenant, id], shown)?;
         }
-        let (start, posted) = (self.body.len(), time.filter(|_| target == Target::Events));
+        let (start, posted) = (self.body.len(), time.filter(|_| target == PostKind::Events));
         write_item(&mut self.body, id, tenant, posted);
         self.added(line, start, time.map(|seconds| seconds * 1_000))
     }
 
     fn add_reading(&mut self, line: u64, reading: Reading<'_>) -> Result<(), ReadError> {
         let (load, start) = (self.load, self.body.len());
-        let of_row = load
-            .args
-            .id_from_row
-            .then(|| self.row_ids.next(line, reading.id));
-        let of_row = of_row.transpose()?;
-        match &of_row {
-            Some((_, is_shared)) => load.amounts.lock().add_row(&reading, *is_shared),
-            None => load.amounts.lock().add(&reading, &self.file, line),
-        }
-        let id = of_row.as_ref().map_or(reading.id, |(id, _)| id.as_str());
+        let of_row = self.checks.add_reading(line, &reading)?;
+        let id = of_row.as_deref().unwrap_or(reading.id);
         if !load.target.is_void() {
             load.sample.lock().add(&Reading { id, ..reading });
             let mut revisions = load.revisions.lock();
             let [least, most] = revisions.unwrap_or([reading.revision; 2]);
             *revisions = Some([least.min(reading.revision), most.max(reading.revision)]);
-            if let Some(ms) = reading
-                .time_ms
-                .filter(|_| of_row.is_some() && load.args.files.len() > 1)
-            {
-                self.overlaps.add(reading.tenant, ms, id);
-            }
         }
         if load.check == Check::LookUp {
             let shown = shown_by_reading(&reading, std::mem::take(&mut self.shown));
@@ -362,11 +396,7 @@ impl<'a> Cutter<'a> {
     }
 
     /// Called before each wait for input.
-    pub(super) fn tick(&mut self, is_regular: bool) -> Result<(), ReadError> {
-        let checked_since = self.progress.checked_since.filter(|_| !is_regular);
-        if checked_since.is_some_and(|since| since.elapsed() >= LOOK_AHEAD_MAX) {
-            return Err(ReadError::Stopped);
-        }
+    pub(super) fn tick(&mut self) -> Result<(), ReadError> {
         if self.begun.elapsed() >= AGE_MAX {
             self.send()
         } else {
@@ -375,20 +405,25 @@ impl<'a> Cutter<'a> {
     }
 
     /// Sends the collected items, if there are any.
-    pub(super) fn send(&mut self) -> Result<(), ReadError> {
-        if self.lines.is_empty() {
+    fn send(&mut self) -> Result<(), ReadError> {
+        let Some(batch) = self.take_batch() else {
             return Ok(());
+        };
+        if self.is_streaming() {
+            self.release()?;
         }
+        (self.messages.blocking_send(Message::Batch(batch))).map_err(|_| ReadError::Stopped)
+    }
+
+    /// Counts the collected items as read, and takes them.
+    fn take_batch(&mut self) -> Option<SourceBatch> {
         self.load.totals.read_valid.add(self.lines.len() as u64);
         self.load.totals.times.lock().extend(self.times);
-        let batch = SourceBatch {
+        (!self.lines.is_empty()).then(|| SourceBatch {
             file: Arc::clone(&self.file),
             target: self.target,
             lines: std::mem::take(&mut self.lines),
             body: std::mem::take(&mut self.body).into(),
-        };
-        self.batches
-            .blocking_send(batch)
-            .map_err(|_| ReadError::Stopped)
+        })
     }
 }

@@ -1,19 +1,20 @@
 //! The files that the arguments of a load name.
 //!
-//! Invariant: a folder is listed once, so the files that are checked are those that are loaded. An
-//! argument that can't be read fails in its turn, after those before it are loaded.
+//! Invariant: listing opens no named pipe, whose writer would notice.
 
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
-use std::path::Path;
 
 use headcount_import::{Part, ReadError, parts};
+use thiserror::Error;
 
 /// An argument, with its files.
 pub(super) struct Argument<'a> {
     pub name: &'a str,
     pub files: Result<Vec<Named>, ReadError>,
+    /// Whether it exists, but is neither a regular file nor a folder.
+    pub is_pipe: bool,
 }
 
 /// A file that is not opened yet.
@@ -29,7 +30,12 @@ impl<'a> Argument<'a> {
             name: part.path.display().to_string(),
             part: Some(part),
         };
-        let files = if name != "-" && Path::new(name).is_dir() {
+        let metadata = match name {
+            "-" => standard_input().and_then(|file| file.metadata()),
+            path => std::fs::metadata(path),
+        };
+        let kind = metadata.map(|metadata| metadata.file_type()).ok();
+        let files = if name != "-" && kind.is_some_and(|kind| kind.is_dir()) {
             parts(name).map(|parts| parts.into_iter().map(of_part).collect())
         } else {
             Ok(vec![Named {
@@ -37,7 +43,12 @@ impl<'a> Argument<'a> {
                 part: None,
             }])
         };
-        Self { name, files }
+        let is_pipe = kind.is_some_and(|kind| !kind.is_file() && !kind.is_dir());
+        Self {
+            name,
+            files,
+            is_pipe,
+        }
     }
 }
 
@@ -45,15 +56,27 @@ impl Named {
     pub(super) fn open(&self) -> io::Result<File> {
         match (&self.part, self.name.as_str()) {
             (Some(part), _) => File::open(&part.path),
-            (None, "-") => Ok(io::stdin().as_fd().try_clone_to_owned()?.into()),
+            (None, "-") => standard_input(),
             (None, path) => File::open(path),
         }
     }
+}
 
-    /// Opens the file if it can be read twice. Never opens a named pipe, whose writer would notice.
-    pub(super) fn open_regular(&self) -> Option<File> {
-        let may_be = self.part.is_some() || self.name == "-" || Path::new(&self.name).is_file();
-        let file = may_be.then(|| self.open().ok()).flatten()?;
-        file.metadata().ok()?.is_file().then_some(file)
+fn standard_input() -> io::Result<File> {
+    Ok(io::stdin().as_fd().try_clone_to_owned()?.into())
+}
+
+/// The reason why a file can't be read to its end.
+#[derive(Debug, Error)]
+#[error("{file}{} {error}", if matches!(.error, ReadError::Line(..)) { ',' } else { ':' })]
+pub(crate) struct SourceError {
+    file: String,
+    pub(super) error: ReadError,
+}
+
+impl SourceError {
+    pub(super) fn new(file: &str, error: ReadError) -> Self {
+        let file = file.to_owned();
+        Self { file, error }
     }
 }

@@ -19,7 +19,6 @@ use serde::{Serialize, Serializer};
 
 use super::LoadArgs;
 use super::amounts::values;
-use super::batch::is_correction;
 use crate::cli::void_check::OTHER_TIME_MS;
 
 /// How many rows to look up if the responses do not report misses.
@@ -92,9 +91,7 @@ impl Row {
             let stored = stored
                 .map(|stored| &stored.revision)
                 .or(found.expired.get(meter));
-            let amounts = own.values().map(|(_, amount)| amount);
-            stored.is_some_and(|stored| *stored > own.revision)
-                && is_correction(own.revision, amounts, own.dimensions().next().is_some())
+            stored.is_some_and(|stored| *stored > own.revision) && own.is_correction()
         })
     }
 }
@@ -215,9 +212,9 @@ impl Compared {
     }
 
     /// Subtracts the misses that the load's own repeats and revisions may have caused, leaving a
-    /// lower bound. With `has_more`, the load has an unknown number of further revisions.
-    pub(super) fn without(mut self, rivals: u64, has_more: bool) -> Self {
-        self.lost_corrections = self.lost_corrections.saturating_sub(rivals) * u64::from(!has_more);
+    /// lower bound.
+    pub(super) fn without(mut self, rivals: u64) -> Self {
+        self.lost_corrections = self.lost_corrections.saturating_sub(rivals);
         self.misses.conflicting = self.misses.conflicting.saturating_sub(rivals);
         self.misses.outranked = self.misses.outranked.saturating_sub(rivals);
         self

@@ -1,11 +1,13 @@
 //! `headcount load`: posts the items of files until all of them are durable.
 //!
-//! Invariant: it succeeds only if every item was acknowledged. Whatever the outcome, the summary
-//! accounts for every row that was read, and it is safe to run again.
+//! Invariant: it succeeds only if every item was acknowledged, and posts no row of a file until all
+//! files have passed their checks. Whatever the outcome, the summary accounts for every row that
+//! was read, and it is safe to run again.
 
 mod amounts;
 mod args;
 mod batch;
+mod checks;
 mod cutter;
 mod expired;
 mod files;
@@ -14,11 +16,13 @@ mod input;
 mod misses;
 mod overlaps;
 mod poster;
+mod repeats;
 mod report;
+mod sorting;
 mod source;
 mod step;
 mod summary;
-mod survey;
+mod tenants;
 mod voids;
 
 use std::sync::Arc;
@@ -32,23 +36,27 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use self::amounts::Amounts;
-pub use self::args::{AsPosted, LoadArgs};
+pub(crate) use self::args::LoadArgs;
 use self::batch::SourceBatch;
 use self::expired::ExpiredRows;
+use self::files::SourceError;
+use self::held::{Held, Message};
 use self::misses::{Compared, Sample, correct_it};
 use self::poster::Poster;
 use self::report::Report;
-use self::source::{SourceError, read_files};
+use self::source::read_files;
 use self::summary::{Summary, Totals};
 pub(super) use self::voids::Check;
 use self::voids::{Voiding, void_all};
-use super::client::target::Target;
+use super::client::connect::connect;
 use super::output::print::{print, print_json};
 use super::void_check::CheckError;
 use crate::node::signals::StopSignals;
 use headcount_client::{ClientError, PublicClient};
 use headcount_import::{Options, ReadError};
+use headcount_model::PostKind;
 use headcount_model::plural::agree;
+use headcount_service_client::{RetryLimits, ServiceClient};
 
 /// Maximum number of batches read ahead of those in flight.
 const READ_AHEAD: usize = 4;
@@ -65,11 +73,11 @@ const CHANGED_ROWS: &str = "with --id-from-row, --revision corrects only rows wh
 
 /// The reason why not every item was loaded.
 #[derive(Debug, Error)]
-pub enum LoadError {
+pub(crate) enum LoadError {
     /// The flags contradict each other.
     #[error("{0}")]
     Flags(String),
-    /// A file can't be read. The items before the fault are loaded.
+    /// A file can't be read, or is refused. Only a pipe's items before the fault are loaded.
     #[error(transparent)]
     Source(#[from] SourceError),
     /// The thread that reads the files could not be started, or panicked.
@@ -91,7 +99,7 @@ pub enum LoadError {
         /// Line of the last one.
         last_line: u64,
         /// The error from the coordinator.
-        error: ClientError,
+        error: Box<ClientError>,
         /// The errors of items, by line.
         item_errors: String,
     },
@@ -106,9 +114,9 @@ pub enum LoadError {
     /// A void was refused before anything was posted.
     #[error(transparent)]
     Void(CheckError),
-    /// The checked rows of a void can't be read again.
-    #[error("a temporary file can't be read: {0}; run the command again")]
-    Held(std::io::Error),
+    /// The rows can't be kept or sorted while they are checked.
+    #[error("a temporary file can't be used ({0}); set TMPDIR to a folder with free space")]
+    Temporary(std::io::Error),
     /// The signal with this number arrived.
     #[error("stopped by signal {0}; running the command again with the same input is safe")]
     Signal(u8),
@@ -124,8 +132,7 @@ fn is_complete(outcome: &Result<(), LoadError>) -> bool {
 
 impl LoadError {
     /// The exit status; for a signal, the one that a shell gives a process that it killed.
-    #[must_use]
-    pub fn exit_status(&self) -> u8 {
+    pub(crate) fn exit_status(&self) -> u8 {
         match self {
             Self::Signal(number) => 128 + number,
             Self::Flags(_) => 2,
@@ -138,7 +145,7 @@ impl LoadError {
 struct Load {
     args: LoadArgs,
     options: Options,
-    target: Target,
+    target: PostKind,
     check: Check,
     voiding: Voiding,
     totals: Totals,
@@ -156,7 +163,7 @@ struct Load {
 }
 
 impl Load {
-    fn new(args: &LoadArgs, target: Target, check: Check) -> Result<Self, LoadError> {
+    fn new(args: &LoadArgs, target: PostKind, check: Check) -> Result<Self, LoadError> {
         let options = args.options(target);
         let readings = options.readings.as_ref();
         (readings.map_or(Ok(()), |readings| readings.check())).map_err(LoadError::Flags)?;
@@ -196,11 +203,13 @@ impl Load {
 ///
 /// # Errors
 /// Not every item was acknowledged. Load the same files again once the cause is fixed.
-pub async fn load(args: &LoadArgs) -> Result<(), LoadError> {
+pub(crate) async fn load(args: &LoadArgs) -> Result<(), LoadError> {
     let target = if args.has_values() {
-        Target::Readings
+        PostKind::Readings
+    } else if args.time_column.is_some() {
+        PostKind::Events
     } else {
-        Target::adding(args.time_column.is_some())
+        PostKind::Items
     };
     post_files(args, target, Check::Unchecked).await
 }
@@ -208,22 +217,27 @@ pub async fn load(args: &LoadArgs) -> Result<(), LoadError> {
 /// Does the same as [`load`], for any kind of row. Only voids have a `check`.
 pub(super) async fn post_files(
     args: &LoadArgs,
-    target: Target,
+    target: PostKind,
     check: Check,
 ) -> Result<(), LoadError> {
-    let client = || PublicClient::new(&args.node.url)?.with_key(&args.key.key);
-    let needs_service = !args.dry_run || check == Check::LookUp;
-    let client = needs_service.then(client).transpose()?;
     let load = Arc::new(Load::new(args, target, check)?);
+    let (told, retry) = (Arc::clone(&load), RetryLimits::of(args.retry_for_s));
+    let service = (!args.dry_run || check == Check::LookUp)
+        .then(|| {
+            connect(&args.node, &args.key, retry, move |text| {
+                told.report.note(text)
+            })
+        })
+        .transpose()?;
     let is_revised = args.revision.is_some() || args.revision_column.is_some();
-    if target == Target::Readings && args.id_from_row && is_revised {
+    if target == PostKind::Readings && args.id_from_row && is_revised {
         load.report.caution(CHANGED_ROWS);
     }
     let mut signals = StopSignals::claim().map_err(LoadError::Signals)?;
     let started = Instant::now();
     let (batches, reading) = start_reading(Arc::clone(&load))?;
     tokio::select! {
-        () = consume(&load, client.clone(), batches) => {}
+        () = consume(&load, service.clone(), batches) => {}
         () = interrupted(&load, &mut signals) => {}
     }
     let read = match timeout(READER_END_MAX, reading).await {
@@ -245,9 +259,9 @@ pub(super) async fn post_files(
     };
     load.report.finish();
     let elapsed = started.elapsed();
-    if target == Target::Readings {
-        if let Some(client) = &client {
-            compare(&load, client, &outcome, &mut signals).await;
+    if target == PostKind::Readings {
+        if let Some(service) = &service {
+            compare(&load, &service.api, &outcome, &mut signals).await;
         }
         outcome = judge_readings(&load, outcome);
     }
@@ -271,7 +285,7 @@ async fn compare(
 ) {
     let (accepted, rivals) = (load.totals.accepted.get(), load.amounts.lock().rivals());
     let reported = *load.compared.lock();
-    let mut compared = reported.without(rivals, load.amounts.lock().has_unknown_rivals());
+    let mut compared = reported.without(rivals);
     if is_complete(outcome) {
         // The load's own rows may explain the conflicts. Only a sample can tell.
         let is_unclear = reported.has_conflicts() && !compared.has_conflicts();
@@ -300,7 +314,6 @@ async fn compare(
 /// Prints the warnings about readings, and fails a load whose readings conflict with the service's.
 fn judge_readings(load: &Load, outcome: Result<(), LoadError>) -> Result<(), LoadError> {
     let is_posted = load.totals.accepted.get() > 0;
-    let repeats = load.amounts.lock().warning(is_posted);
     let revisions = *load.revisions.lock();
     let revision = revisions.filter(|_| load.args.revision_column.is_none());
     let revision = revision.and_then(|[least, most]| (least == most).then_some(most));
@@ -315,7 +328,7 @@ fn judge_readings(load: &Load, outcome: Result<(), LoadError>) -> Result<(), Loa
         let remedy = correct_it(revision);
         format!("acknowledged rows stay as they were read; if other flags change them, {remedy}")
     });
-    for warning in repeats.into_iter().chain(misses).chain(posted) {
+    for warning in misses.into_iter().chain(posted) {
         load.report.caution(&warning);
     }
     match (outcome, conflicts) {
@@ -334,15 +347,28 @@ async fn interrupted(load: &Load, signals: &mut StopSignals) {
 }
 
 /// Takes the reader's batches. A dry run of a load has no client.
-async fn consume(load: &Load, client: Option<PublicClient>, mut batches: Batches) {
+async fn consume(load: &Load, service: Option<ServiceClient>, mut messages: Messages) {
+    let Some(service) = service else {
+        while messages.recv().await.is_some() {}
+        return;
+    };
+    let Some(held) = Held::until_checked(load, &mut messages).await else {
+        return;
+    };
     if load.target.is_void() {
-        return void_all(load, client, batches).await;
+        return void_all(load, service, held).await;
     }
-    let batches = stream::poll_fn(|context| batches.poll_recv(context));
-    match client {
-        Some(client) => post_all(load, client, batches).await,
-        None => batches.for_each(async |_| {}).await,
-    }
+    let piped = stream::poll_fn(|context| messages.poll_recv(context));
+    let piped = piped.filter_map(async |message| match message {
+        Message::Batch(batch) => Some(batch),
+        Message::Checked => None,
+    });
+    post_all(
+        load,
+        service.api,
+        stream::iter(held.into_batches(load)).chain(piped),
+    )
+    .await;
 }
 
 /// Posts until the batches end or one fails. Requests in flight are awaited even then, so that the
@@ -357,14 +383,13 @@ async fn post_all(load: &Load, client: PublicClient, batches: impl Stream<Item =
 
 /// Reads the files on a separate thread. Unlike a thread of the runtime, it does not delay the end
 /// of the process.
-fn start_reading(load: Arc<Load>) -> Result<(Batches, ReaderOutcome), LoadError> {
+fn start_reading(load: Arc<Load>) -> Result<(Messages, ReaderOutcome), LoadError> {
     let (sender, receiver) = mpsc::channel(READ_AHEAD);
     let (ended, reading) = oneshot::channel();
     std::thread::Builder::new()
         .name("reader".to_owned())
         .spawn(move || {
             let read = read_files(&load, &sender);
-            (load.voiding.is_read_whole).store(read.is_ok(), Ordering::Release);
             // Fails if the load has ended already.
             let _ = ended.send(read);
         })
@@ -372,5 +397,5 @@ fn start_reading(load: Arc<Load>) -> Result<(Batches, ReaderOutcome), LoadError>
     Ok((receiver, reading))
 }
 
-type Batches = mpsc::Receiver<SourceBatch>;
+type Messages = mpsc::Receiver<Message>;
 type ReaderOutcome = oneshot::Receiver<Result<(), SourceError>>;

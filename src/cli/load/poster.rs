@@ -12,8 +12,8 @@ use super::batch::SourceBatch;
 use super::report::SHOWN_ROWS_MAX;
 use super::step::{ItemErrors, Step, TOO_LARGE, indexes, step};
 use super::{Load, LoadError};
-use crate::cli::client::target::Target;
 use headcount_client::{ClientError, FailedPost, PostOutcome, PublicClient, Retries};
+use headcount_model::PostKind;
 use headcount_model::plural::counted;
 use indicatif::HumanCount;
 
@@ -155,7 +155,7 @@ impl<'a> Poster<'a> {
         if !*in_doubt {
             totals.in_doubt.subtract(items as u64);
         }
-        if let (Target::Readings, Step::Done { refused, .. }) = (part.target, &step) {
+        if let (PostKind::Readings, Step::Done { refused, .. }) = (part.target, &step) {
             self.load.expired.add(part, indexes(refused), expired);
         }
         step
@@ -180,8 +180,8 @@ impl<'a> Poster<'a> {
     /// Posts a part once. Also returns the number of expired readings, if the response has it.
     async fn send(&self, part: &SourceBatch) -> (Result<PostOutcome, FailedPost>, Option<u64>) {
         let (body, partial) = (part.body.clone(), self.load.args.skip_invalid);
-        if part.target != Target::Readings {
-            return (part.target.post(&self.client, body, partial).await, None);
+        if part.target != PostKind::Readings {
+            return (self.client.post(part.target, body, partial).await, None);
         }
         match self.client.post_readings_detailed(body, partial).await {
             Ok(outcome) => (Ok(outcome.post), outcome.expired),
@@ -237,7 +237,7 @@ fn refused(part: &SourceBatch, mut error: ClientError) -> LoadError {
         file: part.file.to_string(),
         first_line: part.lines.first().copied().unwrap_or_default(),
         last_line: part.lines.last().copied().unwrap_or_default(),
-        error,
+        error: Box::new(error),
         item_errors,
     }
 }

@@ -26,12 +26,14 @@ const LISTED_RANGES_MAX: usize = 20;
 const NOTICE_EVERY: Duration = Duration::from_secs(10);
 
 pub(super) struct Report {
-    /// In bytes of input.
+    /// In bytes of input, and then in the rows that are posted.
     pub progress: ProgressBar,
     json: bool,
     rejected: Mutex<BTreeMap<String, Rejected>>,
     /// The reported kinds, each with its column if the warning is about a dimension.
     warned: Mutex<Vec<(Warning, Option<String>)>>,
+    /// The flags of the reported decisions.
+    decided: Mutex<Vec<String>>,
     noticed_at: Mutex<Option<Instant>>,
 }
 
@@ -42,6 +44,7 @@ impl Report {
             json: args.json,
             rejected: Mutex::default(),
             warned: Mutex::default(),
+            decided: Mutex::default(),
             noticed_at: Mutex::default(),
         }
     }
@@ -87,6 +90,24 @@ impl Report {
         self.show(&format!("{file}: {detected}\n"), &event);
     }
 
+    /// Reports how a column is read, once for each flag.
+    pub(super) fn decided(&self, file: &str, line: u64, example: &str, flag: &str) {
+        let mut decided = self.decided.lock();
+        if !decided.iter().any(|earlier| earlier == flag) {
+            decided.push(flag.to_owned());
+            let text = format!(
+                "{file}, line {line}: {example} shows that the file needs {flag}, which is used"
+            );
+            self.tell(&text, &json!({"file": file, "decided": flag}));
+        }
+    }
+
+    pub(super) fn waiting(&self, file: &str, line: u64, doubt: &str) {
+        self.note(&format!(
+            "{file}, line {line}: the rows wait, because {doubt}"
+        ));
+    }
+
     /// Previews an item as it would be posted, with `time` in place of the Unix time.
     pub(super) fn item(&self, file: &str, line: u64, posted: &[u8], time: Option<String>) {
         let mut item: Value = serde_json::from_slice(posted).unwrap_or_default();
@@ -97,9 +118,9 @@ impl Report {
         self.show(&format!("  line {line}: {item}\n"), &event);
     }
 
-    /// Prints only the first warning of each kind, except that every empty file is reported.
+    /// Prints only the first warning of each kind, except those that leave a file or a row out.
     pub(super) fn warning(&self, file: &str, line: u64, kind: Warning, example: &str) {
-        if kind == Warning::Empty || self.is_first(kind) {
+        if matches!(kind, Warning::Empty | Warning::Totals) || self.is_first(kind) {
             self.caution(&format!("{file}, line {line}: {}", kind.message(example)));
         }
     }
@@ -163,6 +184,15 @@ impl Report {
     /// Stops showing progress in bytes, for a file that is not read sequentially.
     pub(super) fn without_bytes(&self) {
         self.progress.set_style(ProgressStyle::default_spinner());
+    }
+
+    /// Shows the progress in `rows` that were checked, and are now posted.
+    pub(super) fn begin_posting(&self, rows: u64) {
+        let style = ProgressStyle::with_template("{bar:40} {percent}% posted, {eta} left, {msg}");
+        self.progress
+            .set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+        self.progress.set_length(rows);
+        self.progress.reset();
     }
 
     /// Ends the progress bar, and sums up the rejected rows that were not shown.

@@ -96,6 +96,7 @@ mod tests {
         ClientError::Refused {
             status,
             detail: "no".into(),
+            code: headcount_client::RefusalCode::Other,
             item_errors: item_errors
                 .iter()
                 .map(|&index| (index, "no".into()))

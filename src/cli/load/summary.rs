@@ -6,8 +6,8 @@ use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use headcount_model::Horizon;
 use headcount_model::plural::{agree, counted};
+use headcount_model::{Horizon, PostKind};
 use indicatif::HumanCount;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -15,7 +15,6 @@ use serde::Serialize;
 use super::amounts::AmountsSummary;
 use super::misses::Compared;
 use super::{Load, LoadError, is_complete};
-use crate::cli::client::target::Target;
 use crate::cli::void_check::Effect;
 
 /// A number that the reader and the poster share.
@@ -99,7 +98,7 @@ pub(super) struct Summary {
     items: u64,
     /// Acknowledged items that were new, if known.
     new: Option<u64>,
-    /// Rows without a value, by `--null`.
+    /// Rows without a value, by `--null`, and last rows of totals.
     left_out: u64,
     /// Invalid rows, and items that the service rejected.
     refused: u64,
@@ -160,7 +159,7 @@ impl Summary {
             earliest: times.map(|[earliest, _]| args.shown_time(earliest)),
             latest: times.map(|[_, latest]| args.shown_time(latest)),
             amounts: (amounts.told()).filter(|_| times.is_some() || amounts.has_left_out()),
-            compared: (target == Target::Readings && items > 0).then(|| *load.compared.lock()),
+            compared: (target == PostKind::Readings && items > 0).then(|| *load.compared.lock()),
             effect: load
                 .voiding
                 .effect
@@ -176,10 +175,17 @@ impl Summary {
             let rows = counted(HumanCount(self.read), "row");
             let _ = writeln!(text, "{rows} read: {}", self.rows());
         }
-        if let (Some(earliest), Some(latest)) = (&self.earliest, &self.latest) {
+        // The rows that were read of a refused file would pass for all of it.
+        let is_refused = !self.to_the_end && !self.dry_run && self.items + self.in_doubt == 0;
+        if let (Some(earliest), Some(latest), false) = (&self.earliest, &self.latest, is_refused) {
             let _ = writeln!(text, "Times from {earliest} to {latest}");
         }
-        text.extend(self.amounts.as_ref().map(AmountsSummary::text));
+        text.extend(
+            self.amounts
+                .as_ref()
+                .filter(|_| !is_refused)
+                .map(AmountsSummary::text),
+        );
         text.extend(self.compared.map(Compared::text));
         if let Some(effect) = &self.effect {
             let _ = writeln!(text, "Ids: {}", effect.text(self.dry_run));
@@ -217,6 +223,8 @@ impl Summary {
             "Dry run: nothing was posted\n".to_owned()
         } else if self.voids && self.items + self.in_doubt == 0 {
             "Nothing was voided\n".to_owned()
+        } else if !self.to_the_end && self.items + self.in_doubt == 0 {
+            "Nothing was loaded\n".to_owned()
         } else {
             let done = self
                 .effect
@@ -252,7 +260,7 @@ impl Summary {
             (self.items, acknowledged.as_str()),
             (self.not_loaded, others),
             (self.in_doubt, "in doubt"),
-            (self.left_out, "left out without a value"),
+            (self.left_out, "left out"),
             (self.refused, "rejected"),
         ];
         let parts = parts.iter().filter(|(count, _)| *count > 0);

@@ -6,18 +6,16 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::stream;
-use headcount_client::PublicClient;
 use headcount_import::{Reading, Shown, ShownTime};
 use headcount_model::Quarter;
+use headcount_service_client::ServiceClient;
 use parking_lot::Mutex;
 
 use super::amounts::values;
 use super::held::Held;
-use super::{Batches, Load, LoadError, post_all};
-use crate::cli::client::retry::RetryArgs;
+use super::{Load, LoadError, post_all};
 use crate::cli::void_check::{
     CheckError, Claim, Effect, Fault, LookUp, Place, Rows, check, check_scope, refusal,
 };
@@ -36,8 +34,6 @@ pub(super) struct Voiding {
     /// The name of each file, by its number in a [`Place`].
     files: Mutex<Vec<Arc<str>>>,
     pub effect: Mutex<Option<Effect>>,
-    /// Set by the reading thread before it ends the batches.
-    pub is_read_whole: AtomicBool,
 }
 
 impl Voiding {
@@ -110,61 +106,37 @@ impl RowSet {
     }
 }
 
-/// Voids the rows of `batches`. A failure is recorded in `load`.
-pub(super) async fn void_all(load: &Load, client: Option<PublicClient>, batches: Batches) {
-    if let Err(error) = hold_check_and_post(load, client, batches).await {
-        load.fail(LoadError::Void(error));
-    }
-}
-
-async fn hold_check_and_post(
-    load: &Load,
-    client: Option<PublicClient>,
-    mut batches: Batches,
-) -> Result<(), CheckError> {
-    let mut held = Held::new();
-    while let Some(batch) = batches.recv().await {
-        held.add(batch)?;
-    }
-    let is_whole = load.voiding.is_read_whole.load(Ordering::Acquire);
-    let Some(client) = client.filter(|_| is_whole && load.check_stop().is_ok()) else {
-        return Ok(());
-    };
+/// Voids the `held` rows. A failure is recorded in `load`.
+pub(super) async fn void_all(load: &Load, service: ServiceClient, held: Held) {
     let skipped = match load.check {
-        Check::LookUp => check_all(load, &client).await?,
-        Check::Unchecked => RowSet::default(),
+        _ if load.check_stop().is_err() => return,
+        Check::LookUp => check_all(load, &service).await,
+        Check::Unchecked => Ok(RowSet::default()),
     };
-    if load.args.dry_run {
-        return Ok(());
-    }
-    let (mut rows, mut failure) = (0, None);
-    let batches = held.into_batches(load.target)?;
-    let batches = batches.map_while(|batch| {
-        let batch = batch.map_err(|error| failure = Some(error)).ok()?;
+    let skipped = match skipped {
+        Ok(_) if load.args.dry_run => return,
+        Ok(skipped) => skipped,
+        Err(error) => return load.fail(LoadError::Void(error)),
+    };
+    let mut rows = 0;
+    let batches = held.into_batches(load).map(|batch| {
         let first = rows;
         rows += batch.lines.len() as u64;
         let left_out = (first..rows).filter(|row| skipped.contains(*row));
-        let left_out = BTreeSet::from_iter(left_out.map(|row| (row - first) as usize));
-        load.check_stop().ok().map(|()| batch.without(&left_out))
+        batch.without(&BTreeSet::from_iter(
+            left_out.map(|row| (row - first) as usize),
+        ))
     });
-    post_all(load, client, stream::iter(batches)).await;
-    if let Some(error) = failure {
-        load.fail(LoadError::Held(error));
-    }
-    Ok(())
+    post_all(load, service.api, stream::iter(batches)).await;
 }
 
 /// Checks all rows, and returns those that `--skip-invalid` leaves out.
-async fn check_all(load: &Load, client: &PublicClient) -> Result<RowSet, CheckError> {
+async fn check_all(load: &Load, service: &ServiceClient) -> Result<RowSet, CheckError> {
     let (args, voiding) = (&load.args, &load.voiding);
     let look_up = LookUp {
-        client,
+        service,
         target: load.target,
         of_correction: args.revision.is_some_and(|revision| revision > 0),
-        retry: RetryArgs {
-            retry_for_s: args.retry_for_s,
-        },
-        tell: &|text| load.report.note(text),
     };
     let mut skipped = RowSet::default();
     let refused = |claim: &Claim, fault: &Fault| {

@@ -12,7 +12,7 @@ pub(crate) const EXIT_USAGE: u8 = 2;
 
 /// Format of errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ErrorFormat {
+pub(crate) enum ErrorFormat {
     /// Text.
     Text,
     /// A JSON line in the format of the log.
@@ -39,7 +39,7 @@ impl ErrorFormat {
     }
 
     /// Prints an error.
-    pub fn error(self, text: &str) {
+    pub(crate) fn error(self, text: &str) {
         match self {
             Self::Text => print_error(text),
             Self::LogLine => print_aside(&LogLine::error(text).to_string()),

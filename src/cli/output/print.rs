@@ -19,13 +19,11 @@ const CLEAR: &str = "\x1b[H\x1b[2J";
 
 /// Writes a result to standard output. Returns whether it was written. A failure is reported on
 /// standard error, unless the reader closed the pipe, as `head` does.
-#[must_use]
-pub fn print(text: &str) -> bool {
+pub(crate) fn print(text: &str) -> bool {
     write(&shown_on(&io::stdout(), text))
 }
 
 /// Does the same as [`print()`] on a cleared screen.
-#[must_use]
 pub(crate) fn print_screen(text: &str) -> bool {
     write(&format!("{CLEAR}{}", shown_on(&io::stdout(), text)))
 }
@@ -59,7 +57,6 @@ fn write(text: &str) -> bool {
 }
 
 /// Writes a result as one line of JSON to standard output. Returns whether it was written.
-#[must_use]
 pub(crate) fn print_json(value: &impl Serialize) -> bool {
     // Serializing fails only for maps with keys that are not strings; no result has one.
     let text = serde_json::to_string(value).unwrap_or_default();

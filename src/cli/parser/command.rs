@@ -3,9 +3,11 @@
 //! Invariant: the documentation of a command is its help. It says what the command does and needs,
 //! and for an operator command also what it risks.
 
-use clap::{Arg, Parser, Subcommand};
+use std::path::PathBuf;
 
-use super::manuals::{CompletionsArgs, ManArgs};
+use clap::{Args, Parser, Subcommand};
+use clap_complete::Shell;
+
 use crate::cli::add::AddArgs;
 use crate::cli::admin::keys::KeyCommand;
 use crate::cli::admin::operator_args::{
@@ -23,9 +25,7 @@ use crate::cli::readings::ReadingsArgs;
 use crate::cli::spend::SpendArgs;
 use crate::cli::taking_back::{EraseArgs, ExpireArgs, PurgeArgs, VoidArgs};
 use crate::cli::usage::{CohortsArgs, UsageArgs};
-use crate::config::{
-    CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs, with_further_settings,
-};
+use crate::config::{CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs};
 
 const BACKUP_RETRY_HELP: &str = "How long a backup into a directory waits if the service fails \
     after the backup has begun. auto is 5min";
@@ -61,7 +61,6 @@ Load readings, and bill May's tokens:
 #[derive(Debug, Parser)]
 #[command(name = "headcount", version, after_help = EXAMPLES,
           override_usage = "headcount [COMMAND]")]
-#[command(mut_subcommands = with_further_settings)]
 pub(crate) struct CommandLine {
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -69,7 +68,7 @@ pub(crate) struct CommandLine {
 
 /// A command with its arguments.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Run the whole service as a single node.
     ///
     /// The service accepts items, events and readings over HTTP, and stores them in --data-dir,
@@ -247,14 +246,15 @@ Close June, with adjustments for May:
     /// gzip or zstd. Builds with the Parquet and xlsx features also read those formats. The format
     /// is detected from the content, not the file name. No item counts twice.
     ///
-    /// Values are kept byte for byte, except that spaces around unquoted fields are trimmed. The
-    /// load stops at the first invalid row, after loading the rows before it. Rows from a pipe are
-    /// posted once the oldest has waited a second, and on SIGTERM or Ctrl-C.
+    /// Values are kept byte for byte, except that spaces around unquoted fields are trimmed. Files
+    /// are checked whole, and nothing is posted if one is invalid or ambiguous. Rows from a pipe
+    /// are posted up to the first such row, once the oldest has waited a second, and on SIGTERM or
+    /// Ctrl-C.
     ///
     /// A request is retried if it gets no response, 5xx, 429 or 408, after any delay that the
     /// response asks for. A batch that is too large (413) or too slow (408) is split in half.
     /// Redirects are not followed. The exit status is 0 only if every row was acknowledged or
-    /// skipped by --null, and no reading was found to conflict with a stored one.
+    /// left out, and no reading was found to conflict with a stored one.
     #[command(after_help = "\
 See how a file would be read:
   headcount load items.csv --dry-run
@@ -460,7 +460,7 @@ Back up the service on this machine; run it again to update the backup:
 
 Keep each backup as one file:
   headcount backup --to - > new.backup && mv new.backup headcount.backup")]
-    #[command(arg(of_long_command(Arg::new(RetryArgs::ID)).help(BACKUP_RETRY_HELP)))]
+    #[command(mut_arg(RetryArgs::ID, |flag| of_long_command(flag).help(BACKUP_RETRY_HELP)))]
     Backup(BackupArgs),
     /// Create a data directory from a backup.
     ///
@@ -481,6 +481,20 @@ Enable completion in the current bash session:
     Completions(CompletionsArgs),
     /// Write a man page for each command into a directory.
     Man(ManArgs),
+}
+
+/// The arguments of `headcount completions`.
+#[derive(Debug, Args)]
+pub(crate) struct CompletionsArgs {
+    /// Shell to print the script for.
+    pub shell: Shell,
+}
+
+/// The arguments of `headcount man`.
+#[derive(Debug, Args)]
+pub(crate) struct ManArgs {
+    /// Directory for the pages, such as ~/.local/share/man/man1; created if missing.
+    pub directory: PathBuf,
 }
 
 impl Command {

@@ -4,28 +4,12 @@
 //! the environment.
 
 use std::fs;
-use std::path::PathBuf;
 
-use clap::{Args, Command, CommandFactory};
-use clap_complete::Shell;
+use clap::{Command, CommandFactory};
 
-use super::command::CommandLine;
+use super::command::{CommandLine, CompletionsArgs, ManArgs};
 use crate::cli::output::print::print;
 use crate::config::Sources;
-
-/// The arguments of `headcount completions`.
-#[derive(Debug, Args)]
-pub struct CompletionsArgs {
-    /// Shell to print the script for.
-    pub shell: Shell,
-}
-
-/// The arguments of `headcount man`.
-#[derive(Debug, Args)]
-pub struct ManArgs {
-    /// Directory for the pages, such as ~/.local/share/man/man1; created if missing.
-    pub directory: PathBuf,
-}
 
 /// The parser, with the names of the environment variables.
 fn parser() -> Command {
@@ -33,8 +17,7 @@ fn parser() -> Command {
 }
 
 /// Prints the script for a shell. Returns whether it was written.
-#[must_use]
-pub fn completions(args: &CompletionsArgs) -> bool {
+pub(crate) fn completions(args: &CompletionsArgs) -> bool {
     // The generator would panic at a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut parser(), "headcount", &mut script);
@@ -45,7 +28,7 @@ pub fn completions(args: &CompletionsArgs) -> bool {
 ///
 /// # Errors
 /// The directory can't be written.
-pub fn man(args: &ManArgs) -> Result<(), String> {
+pub(crate) fn man(args: &ManArgs) -> Result<(), String> {
     let dir = &args.directory;
     fs::create_dir_all(dir)
         .and_then(|()| clap_mangen::generate_to(parser(), dir))

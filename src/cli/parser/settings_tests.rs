@@ -24,7 +24,6 @@ fn parse_with(args: &[&str], settings: &str, content: &[u8]) -> Result<Command, 
     let all = all.chain(["--config".to_owned(), file.clone()]);
     let sources = Sources::new(all.map(OsString::from), []);
     let command = command_of(&sources, ErrorFormat::LogLine);
-    let command = command.map(|invocation| invocation.command);
     command.map_err(|error| error.replace(&path, "FILE").replace(&file, "SETTINGS"))
 }
 

@@ -6,11 +6,11 @@ use clap::{Args, Subcommand};
 
 use crate::cli::{KeyArgs, UrlArgs};
 use crate::config::{BrokerArgs, DivisionArgs, InvalidSetting, SecretArgs, counter};
-use headcount_model::{CounterChange, CounterName};
+use headcount_replication::{CounterChange, CounterName};
 
 /// What to do with the placement of partitions.
 #[derive(Debug, Subcommand)]
-pub enum PlacementCommand {
+pub(crate) enum PlacementCommand {
     /// Show which counter holds which partition.
     ///
     /// The placement is computed from the settings, so the cluster need not be running.
@@ -39,7 +39,7 @@ pub enum PlacementCommand {
 
 /// The arguments of `headcount placement show`.
 #[derive(Debug, Args)]
-pub struct ShowArgs {
+pub(crate) struct ShowArgs {
     /// The settings of the cluster.
     #[command(flatten)]
     pub division: DivisionArgs,
@@ -51,7 +51,7 @@ pub struct ShowArgs {
 /// One change of the counters.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-pub struct ChangeArgs {
+pub(crate) struct ChangeArgs {
     /// Counter to add.
     #[arg(long, value_name = "NAME", value_parser = counter)]
     add: Option<CounterName>,
@@ -62,7 +62,7 @@ pub struct ChangeArgs {
 
 /// The arguments of `headcount placement plan`.
 #[derive(Debug, Args)]
-pub struct PlanArgs {
+pub(crate) struct PlanArgs {
     /// The change.
     #[command(flatten)]
     pub change: ChangeArgs,
@@ -73,7 +73,7 @@ pub struct PlanArgs {
 
 /// The arguments of `headcount placement apply`.
 #[derive(Debug, Args)]
-pub struct ApplyArgs {
+pub(crate) struct ApplyArgs {
     /// The change.
     #[command(flatten)]
     pub change: ChangeArgs,
@@ -87,7 +87,7 @@ pub struct ApplyArgs {
 
 /// How a change is made.
 #[derive(Debug, Args)]
-pub struct ChangeOptions {
+pub(crate) struct ChangeOptions {
     /// The cluster.
     #[command(flatten)]
     pub progress: ProgressArgs,
@@ -108,7 +108,7 @@ pub struct ChangeOptions {
 
 /// The arguments of `headcount placement status`.
 #[derive(Debug, Args)]
-pub struct ProgressArgs {
+pub(crate) struct ProgressArgs {
     /// The settings of the cluster.
     #[command(flatten)]
     pub division: DivisionArgs,

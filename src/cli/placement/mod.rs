@@ -8,7 +8,7 @@ mod args;
 mod plan;
 mod progress;
 
-pub use args::PlacementCommand;
+pub(crate) use args::PlacementCommand;
 
 use std::fs::File;
 use std::io::Write;
@@ -19,12 +19,13 @@ use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 use super::admin::operator::{OperatorError, confirm};
 use super::admin::status::{in_time, is_silent};
 use super::output::print::{print, print_json};
+use crate::cli::client::connect::public_client;
 use crate::config::DivisionArgs;
 use crate::node::{self, NodeError};
 use args::{ChangeArgs, ChangeOptions, ProgressArgs};
 use headcount_client::{ClientError, CounterStatus, PublicClient};
 use headcount_model::plural::counted;
-use headcount_model::{CounterChange, CounterName};
+use headcount_replication::{CounterChange, CounterName};
 use plan::Plan;
 use progress::{Listed, Progress, Stage, with_earlier_answers};
 
@@ -39,7 +40,7 @@ const LOOKS_AT_SILENT: u32 = 3;
 ///
 /// # Errors
 /// [`OperatorError`].
-pub async fn placement(command: &PlacementCommand) -> Result<bool, OperatorError> {
+pub(crate) async fn placement(command: &PlacementCommand) -> Result<bool, OperatorError> {
     match command {
         PlacementCommand::Show(args) => Ok(show(&args.division, args.json)),
         PlacementCommand::Plan(args) => {
@@ -248,7 +249,7 @@ impl Watch {
         let style = ProgressStyle::with_template("{wide_bar} step {pos} of {len}, {elapsed}");
         let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
         Ok(Self {
-            client: PublicClient::new(&args.node.url)?.with_key(&args.key.key)?,
+            client: public_client(&args.node, &args.key.key)?,
             plan: Plan::of(division),
             gone: None,
             bar: ProgressBar::no_length().with_style(style),

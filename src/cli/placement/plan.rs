@@ -9,7 +9,8 @@ use serde::Serialize;
 use crate::cli::output::table::table;
 use crate::config::DivisionArgs;
 use crate::node;
-use headcount_model::{CounterChange, CounterName, Partition};
+use headcount_model::Partition;
+use headcount_replication::{CounterChange, CounterName};
 
 /// A current or former replica.
 #[derive(Debug, Serialize)]

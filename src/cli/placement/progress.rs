@@ -9,7 +9,7 @@ use super::plan::{Plan, PlannedReplica};
 use crate::cli::admin::status::is_silent;
 use headcount_client::CounterStatus;
 use headcount_model::plural::agree;
-use headcount_model::{CounterChange, CounterName};
+use headcount_replication::{CounterChange, CounterName};
 
 /// The most names in a message.
 const NAMES_MAX: usize = 6;

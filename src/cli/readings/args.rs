@@ -4,7 +4,7 @@
 
 use clap::{Args, ValueEnum};
 use headcount_calendar::zone;
-use headcount_client::ReadingsRequest;
+use headcount_client::ReadingsParams;
 use headcount_model::TenantName;
 use jiff::tz::TimeZone;
 
@@ -17,14 +17,10 @@ const METERS: &str = "Meters";
 /// The arguments of `headcount readings`.
 #[derive(Debug, Args)]
 #[command(
-    mut_arg("consistency", |arg| arg.help("Which acknowledged posts the list must include: \
-        session (this coordinator's; the default), strong (every coordinator's) or eventual (no \
-        guarantee, no waiting). Except with eventual, the exit status is 1 if the result is not \
-        exact")),
     mut_arg("after", |arg| arg.help("Wait until the list includes a post: pass the token from \
         that post's response"))
 )]
-pub struct ReadingsArgs {
+pub(crate) struct ReadingsArgs {
     /// Tenant whose readings to print. Omit for all tenants.
     #[arg(value_name = "TENANT", conflicts_with = "prefix", allow_negative_numbers = true,
           value_parser = TenantName::new)]
@@ -69,7 +65,7 @@ pub struct ReadingsArgs {
 
 /// A format of `headcount readings`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum ReadingsFormat {
+pub(crate) enum ReadingsFormat {
     /// A table with one line per reading.
     Table,
     /// A header, and a row for each value, with the dimensions as a JSON object.
@@ -91,19 +87,22 @@ impl ReadingsArgs {
         }
     }
 
-    /// The request to send for each tenant.
-    pub(super) fn request(&self) -> ReadingsRequest {
-        let zone = self.tz.as_ref().and_then(TimeZone::iana_name);
-        ReadingsRequest {
-            from: self.from.clone(),
-            to: self.to.clone(),
-            tz: zone.map(str::to_owned),
-            meters: self.meters.clone(),
-            filters: self.filters.clone(),
-            descending: self.order == "desc",
-            limit: None,
-            consistency: self.list.consistency.clone(),
-            after: self.list.after.clone(),
+    /// The parameters of each tenant's list.
+    pub(super) fn params(&self) -> ReadingsParams {
+        let zone = self.tz.iter().filter_map(TimeZone::iana_name);
+        let mut params = ReadingsParams::default().consistency(&self.list.consistency);
+        params = self.list.after.iter().fold(params, ReadingsParams::after);
+        params = self.from.iter().fold(params, ReadingsParams::start);
+        params = self.to.iter().fold(params, ReadingsParams::to);
+        params = zone.fold(params, ReadingsParams::tz);
+        params = self.meters.iter().fold(params, ReadingsParams::meter);
+        for (name, text) in &self.filters {
+            params = params.filter(name, text);
+        }
+        if self.order == "desc" {
+            params.descending()
+        } else {
+            params
         }
     }
 }

@@ -18,7 +18,7 @@ const TABLE_HEADER: [&str; 6] = ["tenant", "time", "id", "revision", "values", "
 const COLUMN_CHARS_MAX: usize = 48;
 
 /// Writes the pages of one list.
-pub(super) struct Layout {
+pub(super) struct ReadingsLayout {
     format: ReadingsFormat,
     terminal: bool,
     listed: u64,
@@ -28,7 +28,7 @@ pub(super) struct Layout {
     text: String,
 }
 
-impl Layout {
+impl ReadingsLayout {
     pub(super) fn new(format: ReadingsFormat, terminal: bool) -> Self {
         Self {
             format,

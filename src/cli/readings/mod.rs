@@ -5,69 +5,44 @@
 
 mod args;
 mod layout;
-pub(super) mod pages;
+mod pages;
 
-use std::collections::BTreeSet;
 use std::io::IsTerminal;
-use std::sync::Arc;
 
-use headcount_client::{ClientError, PublicClient, ReadingsPage};
+use headcount_client::{ClientError, ReadingsPage};
 use headcount_model::plural::{counted, counted_as};
+use headcount_service_client::ServiceClient;
 use indicatif::{HumanCount, ProgressBar};
 use jiff::Timestamp;
-use thiserror::Error;
 
-pub use self::args::{ReadingsArgs, ReadingsFormat};
-use self::layout::Layout;
-use self::pages::{ListReader, Pages};
+pub(crate) use self::args::{ReadingsArgs, ReadingsFormat};
+use self::layout::ReadingsLayout;
+use self::pages::ReadAhead;
 use super::client::known_names::KnownNames;
-use super::client::retry::{period_error, warn};
-use super::counts::export::{progress_bar, read_page};
+use super::client::listing::{ListError, Listing, Wording};
+use super::client::retry::warn;
+use super::counts::export::progress_bar;
 use super::output::print::print;
 use super::usage::{ERASED_READINGS, NO_TENANTS};
 
-/// Why a list of readings failed, or is incomplete or inexact.
-#[derive(Debug, Error)]
-pub enum ReadingsError {
-    /// Nothing was printed.
-    #[error("{why}", why = period_error(.0))]
-    Client(#[from] ClientError),
-    /// A page failed after this number of readings.
-    #[error(
-        "the list is incomplete after {listed}: {why}",
-        listed = counted(.0, "reading"),
-        why = period_error(.1)
-    )]
-    Incomplete(u64, ClientError),
-    /// A page was not exact.
-    #[error(
-        "the list is not exact: readings may be missing or outdated; see `headcount status`, then \
-         run the command again"
-    )]
-    NotExact,
-    /// A page lacked these partitions.
-    #[error(
-        "the list is not exact: it lacks the partitions {0:?}; see `headcount status`, then run \
-         the command again"
-    )]
-    Partial(Vec<u16>),
-}
+const WORDING: Wording = Wording {
+    whole: "list",
+    row: "reading",
+    doubt: "readings may be missing or outdated",
+};
 
 /// Prints the readings of a tenant, or of all. Returns whether all were written.
 ///
 /// # Errors
 /// The list is incomplete, or less exact than asked for.
-pub async fn readings(args: &ReadingsArgs) -> Result<bool, ReadingsError> {
+pub(crate) async fn readings(args: &ReadingsArgs) -> Result<bool, ListError> {
     let mut list = List::new(args)?;
     let printed = list.print().await;
     list.progress.finish_and_clear();
-    match (printed, list.layout.listed()) {
-        (Ok(true), _) => {}
-        (Ok(false), _) => return Ok(false),
-        (Err(error), 0) => return Err(error.into()),
-        (Err(error), listed) => return Err(ReadingsError::Incomplete(listed, error)),
+    if !printed.map_err(|error| list.listing.broken_off(list.layout.listed(), error))? {
+        return Ok(false);
     }
-    let is_written = print(&list.layout.tail(list.exact, list.horizon));
+    let is_written = print(&list.layout.tail(list.listing.is_exact, list.horizon));
     // A job that lists what is left before a date needs no reminder in each run.
     let is_routine = args.to.is_some() && !std::io::stderr().is_terminal();
     if let Some(horizon) = list.horizon.filter(|_| !is_routine) {
@@ -82,25 +57,20 @@ pub async fn readings(args: &ReadingsArgs) -> Result<bool, ReadingsError> {
         let why = "the service keeps only its hash, and load --readings refuses such rows";
         warn(&format!("{subject} no id: {why}"), args.json);
     }
-    let may_be_inexact = args.list.consistency.as_deref() == Some("eventual");
-    match (list.missing.is_empty(), list.exact || may_be_inexact) {
-        (false, _) => Err(ReadingsError::Partial(list.missing.into_iter().collect())),
-        (true, false) => Err(ReadingsError::NotExact),
-        (true, true) => Ok(is_written),
-    }
+    list.listing.verdict(&args.list.consistency)?;
+    Ok(is_written)
 }
 
 /// The state of a listing, accumulated over the pages printed so far.
 struct List<'a> {
     args: &'a ReadingsArgs,
-    reader: Arc<ListReader>,
-    layout: Layout,
+    service: ServiceClient,
+    layout: ReadingsLayout,
     progress: ProgressBar,
     /// The number of tenants listed completely.
     tenants: u64,
     without_id: u64,
-    exact: bool,
-    missing: BTreeSet<u16>,
+    listing: Listing,
     /// The latest horizon of any page. The list is complete from there on.
     horizon: Option<Timestamp>,
     is_erased: bool,
@@ -110,23 +80,14 @@ struct List<'a> {
 impl<'a> List<'a> {
     fn new(args: &'a ReadingsArgs) -> Result<Self, ClientError> {
         let progress = progress_bar("reading");
-        let (bar, json) = (progress.clone(), args.json);
-        let reader = ListReader {
-            client: PublicClient::new(&args.list.node.url)?.with_key(&args.list.key.key)?,
-            request: args.request(),
-            retry: args.list.retry,
-            has_answer: false.into(),
-            tell: Box::new(move |text| bar.suspend(|| warn(text, json))),
-        };
         Ok(Self {
             args,
-            reader: Arc::new(reader),
-            layout: Layout::new(args.layout(), std::io::stdout().is_terminal()),
+            service: args.list.connect(args.json, &progress)?,
+            layout: ReadingsLayout::new(args.layout(), std::io::stdout().is_terminal()),
             progress,
             tenants: 0,
             without_id: 0,
-            exact: true,
-            missing: BTreeSet::new(),
+            listing: Listing::new(WORDING),
             horizon: None,
             is_erased: false,
             is_warned: false,
@@ -138,24 +99,20 @@ impl<'a> List<'a> {
         if let Some(tenant) = &self.args.tenant {
             return self.print_tenants(vec![tenant.as_str().to_owned()]).await;
         }
-        let (reader, mut request) = (Arc::clone(&self.reader), self.args.list.request());
-        loop {
-            let page =
-                read_page(&reader.client, &mut request, reader.retry(), &reader.tell).await?;
-            reader.note_answer();
-            self.exact &= page.exact;
-            self.missing.extend(page.missing_partitions);
+        let service = self.service.clone();
+        let mut pages = self.args.list.tenants(&service);
+        while let Some(page) = pages.next().await? {
+            self.listing.add_page(page.exact, &page.missing_partitions);
             let tenants = page.tenants.into_iter().map(|row| row.tenant);
-            let is_written = self.print_tenants(tenants.collect()).await?;
-            request.cursor = page.next_cursor;
-            if !is_written || request.cursor.is_none() {
-                return Ok(is_written);
+            if !self.print_tenants(tenants.collect()).await? {
+                return Ok(false);
             }
         }
+        Ok(true)
     }
 
     async fn print_tenants(&mut self, tenants: Vec<String>) -> Result<bool, ClientError> {
-        let mut pages = Pages::new(&self.reader, tenants);
+        let mut pages = ReadAhead::new(&self.service, self.args.params(), tenants);
         while let Some(page) = pages.next().await? {
             self.note(&page);
             if !print(self.layout.page(&page)?) {
@@ -167,8 +124,7 @@ impl<'a> List<'a> {
     }
 
     fn note(&mut self, page: &ReadingsPage) {
-        self.exact &= page.exact;
-        self.missing.extend(&page.missing_partitions);
+        self.listing.add_page(page.exact, &page.missing_partitions);
         self.is_erased |= page.erased;
         let horizon = page.expired_before.as_ref().and_then(|at| at.parse().ok());
         self.horizon = self.horizon.max(horizon);
@@ -178,9 +134,9 @@ impl<'a> List<'a> {
         self.without_id += without_id.count() as u64;
         // Warnings concern the period, so every page repeats them.
         if !std::mem::replace(&mut self.is_warned, true) {
-            page.warnings
-                .iter()
-                .for_each(|warning| (self.reader.tell)(warning));
+            for warning in &page.warnings {
+                self.progress.suspend(|| warn(warning, self.args.json));
+            }
         }
         if page.next_cursor.is_none() && self.args.tenant.is_none() {
             self.tenants += 1;
@@ -193,7 +149,7 @@ impl<'a> List<'a> {
     async fn hint(&self) -> Option<String> {
         let (args, is_empty) = (self.args, self.layout.listed() == 0);
         let unknown = match &args.tenant {
-            _ if !self.exact => return None,
+            _ if !self.listing.is_exact => return None,
             Some(_) if self.is_erased => Some(ERASED_READINGS.to_owned()),
             Some(tenant) => self.unknown_name(tenant.as_str(), is_empty).await,
             None => (is_empty && !args.meters.is_empty()).then(|| NO_TENANTS.to_owned()),
@@ -208,7 +164,7 @@ impl<'a> List<'a> {
         if asked.len() < 2 && !is_empty || asked.is_empty() && filters.is_empty() {
             return None;
         }
-        let known = KnownNames::of(self.reader.client.all_meters_of(tenant).await)?;
+        let known = KnownNames::of(self.service.api.all_meters_of(tenant).await)?;
         let of_meter = |meter: &String| known.unknown_in_meter(meter, std::iter::empty());
         let filtered = filters.iter().map(|(name, _)| name).filter(|_| is_empty);
         (asked.iter().find_map(of_meter)).or_else(|| known.unknown_dimension(filtered))

@@ -34,7 +34,7 @@ per=NAME          like where, with the value of --dimension";
 /// The arguments of `headcount spend`.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
-pub struct SpendArgs {
+pub(crate) struct SpendArgs {
     /// Tenant whose limits apply.
     #[arg(value_name = "TENANT", required = true, allow_negative_numbers = true)]
     pub(super) tenant: Option<String>,

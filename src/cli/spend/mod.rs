@@ -12,7 +12,7 @@ use super::output::print::{print, print_json};
 use super::output::table::table;
 use headcount_client::{Client, ClientError, Options, SpendOutcome};
 
-pub use args::SpendArgs;
+pub(crate) use args::SpendArgs;
 
 /// A limit refused the spend, and nothing was stored.
 const EXIT_REFUSED: u8 = 3;
@@ -24,7 +24,7 @@ const IN_DOUBT: &str = "the outcome of an attempt is unknown, so the reading may
     `headcount void --readings --unchecked TENANT ID`, which cannot be undone";
 
 /// Sends one spend, and prints the decision or the error. Returns the exit status.
-pub async fn spend(args: &SpendArgs, format: ErrorFormat) -> u8 {
+pub(crate) async fn spend(args: &SpendArgs, format: ErrorFormat) -> u8 {
     let (Some(tenant), Some(id)) = (&args.tenant, &args.id) else {
         // Only -h gets here. This prints the help and ends the process.
         let _ = super::parse(["headcount", "spend", "--help"].map(Into::into));
@@ -59,22 +59,20 @@ pub async fn spend(args: &SpendArgs, format: ErrorFormat) -> u8 {
 fn client(args: &SpendArgs) -> Result<Client, ClientError> {
     let options = Options {
         key: Some(args.key.key.clone()),
-        retry_for: args.retry.retry_for_s,
+        retry_for: args.retry.limit(),
         ..Options::default()
     };
     Client::with_options([&args.node.url], options)
 }
 
-fn with_advice(mut error: ClientError) -> String {
+fn with_advice(error: ClientError) -> String {
     if let Some(horizon) = error.expired_before() {
         return format!(
             "rejected with 410: old readings have expired, so each --limit needs a from; for a \
              balance, use exactly from={horizon}; nothing was stored"
         );
     }
-    if let ClientError::Refused { status, detail, .. } = &mut error {
-        *detail = ClientError::with_remedy(*status, std::mem::take(detail));
-    }
+    let error = error.with_remedy();
     format!("{error}{}", remedy(&error))
 }
 

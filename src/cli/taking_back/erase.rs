@@ -14,16 +14,18 @@ use thiserror::Error;
 
 use super::reading_count::{ReadingCount, count_readings};
 use crate::cli::admin::operator::confirm;
-use crate::cli::client::retry::{RetryArgs, remedy, retried};
+use crate::cli::client::connect::connect;
+use crate::cli::client::retry::{RetryArgs, remedy};
 use crate::cli::counts::listing::visible;
 use crate::cli::output::print::{print, print_error};
 use crate::cli::output::table::table;
 use crate::cli::{KeyArgs, UrlArgs};
 use headcount_client::{
-    ClientError, CountsRequest, ErasurePreview, PublicClient, TenantCount, TenantsParams,
+    ClientError, CountsParams, ErasurePreview, PublicClient, TenantCount, TenantsParams,
 };
 use headcount_model::plural::counted;
 use headcount_model::{ERASED_TENANTS_MAX, TenantName};
+use headcount_service_client::{PageSize, ServiceClient};
 
 /// Requests in flight.
 const REQUESTS_MAX: usize = 8;
@@ -44,7 +46,7 @@ Erase a customer, and remove the data from disk:
 
 Start over after a wrong load (single node only):
   headcount erase acme --reopen")]
-pub struct EraseArgs {
+pub(crate) struct EraseArgs {
     /// The coordinator.
     #[command(flatten)]
     pub node: UrlArgs,
@@ -83,7 +85,7 @@ fn prefix(text: &str) -> Result<String, &'static str> {
 
 /// Why not every tenant was erased, or reopened.
 #[derive(Debug, Error)]
-pub enum EraseError {
+pub(crate) enum EraseError {
     /// A request before the first erasure failed.
     #[error("nothing was erased: {0}{remedy}", remedy = remedy(.0))]
     Client(#[from] ClientError),
@@ -127,24 +129,21 @@ type Chosen = (String, Option<TenantCount>);
 ///
 /// # Errors
 /// Not every tenant was erased, or reopened. Standard output has those that were.
-pub async fn erase(args: &EraseArgs) -> Result<bool, EraseError> {
-    let client = &PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
+pub(crate) async fn erase(args: &EraseArgs) -> Result<bool, EraseError> {
+    let service = &connect(&args.node, &args.key, args.retry.retry_for_s, print_error)?;
     let chosen = match &args.prefix {
-        Some(prefix) => listed(client, prefix, args.retry).await?,
-        None => named(client, args).await?,
+        Some(prefix) => listed(service, prefix).await?,
+        None => named(service, args).await?,
     };
     let names = Vec::from_iter(chosen.iter().map(|(name, _)| name.as_str()));
-    let previews = stream::iter(&names).map(|name| {
-        retried(args.retry, print_error, async move || {
-            client.preview_erasure(name).await
-        })
-    });
+    let previews =
+        stream::iter(&names).map(|name| service.retried(|| service.api.preview_erasure(name)));
     let previews: Vec<_> = previews.buffered(REQUESTS_MAX).try_collect().await?;
     let can_reopen = previews.iter().all(|preview| preview.can_reopen);
     if args.reopen && !can_reopen {
         return Err(EraseError::InCluster);
     }
-    let readings = stream::iter(&chosen).map(|tenant| readings_of(client, tenant));
+    let readings = stream::iter(&chosen).map(|tenant| readings_of(&service.api, tenant));
     let readings: Vec<_> = readings.buffered(REQUESTS_MAX).collect().await;
     let what =
         overview(&chosen, &previews, &readings) + &consequences(args, names.len(), can_reopen);
@@ -157,24 +156,17 @@ pub async fn erase(args: &EraseArgs) -> Result<bool, EraseError> {
         }
         return Ok(false);
     }
-    let done = carry_out(client, &names, args).await;
+    let done = carry_out(service, &names, args).await;
     if done.is_err() && args.reopen {
         print_error("name each tenant that is not reopened to `headcount erase --reopen` again");
     }
     done.map(|()| true)
 }
 
-async fn named(client: &PublicClient, args: &EraseArgs) -> Result<Vec<Chosen>, ClientError> {
+async fn named(service: &ServiceClient, args: &EraseArgs) -> Result<Vec<Chosen>, ClientError> {
     let names = BTreeSet::from_iter(args.tenants.iter().map(|tenant| tenant.as_str().to_owned()));
-    let request = CountsRequest {
-        tenants: names.iter().cloned().collect(),
-        ..CountsRequest::default()
-    };
-    let mut counts = match retried(args.retry, print_error, async || {
-        client.counts(&request).await
-    })
-    .await
-    {
+    let params = CountsParams::new(&names);
+    let mut counts = match service.retried(|| service.api.counts_with(&params)).await {
         Ok(counts) => counts.into_iter(),
         // Erasing needs neither the scope read nor a counter that answers.
         Err(ClientError::Refused { status: 403, .. } | ClientError::Unavailable { .. }) => {
@@ -184,27 +176,21 @@ async fn named(client: &PublicClient, args: &EraseArgs) -> Result<Vec<Chosen>, C
     };
     Ok(names
         .into_iter()
-        .map(|name| (name, counts.next()))
+        .map(|name| (name, counts.next().map(|(count, _)| count)))
         .collect())
 }
 
-async fn listed(
-    client: &PublicClient,
-    prefix: &str,
-    retry: RetryArgs,
-) -> Result<Vec<Chosen>, EraseError> {
-    let mut params = TenantsParams::default()
+async fn listed(service: &ServiceClient, prefix: &str) -> Result<Vec<Chosen>, EraseError> {
+    let params = TenantsParams::default()
         .prefix(prefix)
-        .limit(PAGE_TENANTS_MAX);
+        .consistency("strong");
+    let mut pages = service.pages(params, PageSize::fixed(PAGE_TENANTS_MAX));
+    let failed = |error| match error {
+        ClientError::Refused { status: 403, .. } => EraseError::MayNotList(error),
+        _ => error.into(),
+    };
     let mut chosen = Vec::new();
-    loop {
-        let read = async || client.tenants_with(&params).await;
-        let page = match retried(retry, print_error, read).await {
-            Err(error @ ClientError::Refused { status: 403, .. }) => {
-                return Err(EraseError::MayNotList(error));
-            }
-            page => page?,
-        };
+    while let Some(page) = pages.next().await.map_err(failed)? {
         if !page.exact {
             return Err(EraseError::NotExact);
         }
@@ -218,13 +204,14 @@ async fn listed(
         }
         let rows = page.tenants.into_iter();
         chosen.extend(rows.map(|row| (row.tenant.clone(), Some(row))));
-        match page.next_cursor {
-            _ if chosen.len() > ERASED_TENANTS_MAX => return Err(EraseError::TooMany),
-            None if chosen.is_empty() => return Err(EraseError::NoTenant(prefix.to_owned())),
-            None => return Ok(chosen),
-            Some(cursor) => params = params.cursor(cursor),
+        if chosen.len() > ERASED_TENANTS_MAX {
+            return Err(EraseError::TooMany);
         }
     }
+    if chosen.is_empty() {
+        return Err(EraseError::NoTenant(prefix.to_owned()));
+    }
+    Ok(chosen)
 }
 
 /// `None` if the tenant can't be read, which does not prevent its erasure.
@@ -277,18 +264,18 @@ fn consequences(args: &EraseArgs, tenants: usize, can_reopen: bool) -> String {
 
 /// Erases all tenants before reopening any, so that one purge covers them all.
 async fn carry_out(
-    client: &PublicClient,
+    service: &ServiceClient,
     names: &[&str],
     args: &EraseArgs,
 ) -> Result<(), EraseError> {
     let erase = async |name: &str| {
-        let erased = retried(args.retry, print_error, async || client.erase(name).await).await;
+        let erased = service.retried(|| service.api.erase(name)).await;
         erased.map_err(|error| EraseError::Erase(name.to_owned(), error))
     };
     in_groups(names, REQUESTS_MAX, "erased", erase).await?;
     // "Was not erased" is a success too: an attempt whose response was lost reopened the name.
     let reopen = async |name: &str| {
-        let reopened = retried(args.retry, print_error, async || client.reopen(name).await).await;
+        let reopened = service.retried(|| service.api.reopen(name)).await;
         reopened.map_err(|error| EraseError::Reopen(name.to_owned(), error))
     };
     if args.reopen {

@@ -8,7 +8,7 @@ mod purge;
 mod reading_count;
 mod void;
 
-pub use erase::{EraseArgs, EraseError, erase};
-pub use expire::{ExpireArgs, ExpireError, expire};
-pub use purge::{PurgeArgs, PurgeError, purge};
-pub use void::{VoidArgs, VoidError, void};
+pub(crate) use erase::{EraseArgs, erase};
+pub(crate) use expire::{ExpireArgs, expire};
+pub(crate) use purge::{PurgeArgs, purge};
+pub(crate) use void::{VoidArgs, void};

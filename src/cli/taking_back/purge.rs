@@ -8,20 +8,19 @@ use std::time::Duration;
 use clap::Args;
 use thiserror::Error;
 
-use crate::cli::client::retry::{RetryArgs, remedy, retried};
+use crate::cli::client::connect::connect;
+use crate::cli::client::retry::{RetryArgs, remedy};
 use crate::cli::output::print::{print, print_error};
 use crate::cli::output::progress::Progress;
 use crate::cli::{KeyArgs, UrlArgs};
-use headcount_client::{ClientError, CounterPurge, PublicClient};
+use headcount_client::{ClientError, CounterPurge};
 use headcount_model::plural::{agree, counted};
+use headcount_service_client::ServiceClient;
 use indicatif::HumanCount;
 
 /// The first pause between requests for the progress; it doubles.
 const POLL_MIN: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_secs(1);
-/// The substring that identifies a purge's out-of-space error. No release sends a code with a
-/// purge's problem, so the store must keep these words.
-const NO_ROOM: &str = "it lacks about";
 
 const PURGED_TENANTS: &str = "Purged the erased tenants, if any. Earlier backups still have them.\n\
     Voided and corrected readings may remain on disk; purge --readings removes them.\n";
@@ -30,7 +29,7 @@ const PURGED_READINGS: &str = "Purged the erased tenants, voided readings and re
 
 /// The arguments of `headcount purge`.
 #[derive(Debug, Args)]
-pub struct PurgeArgs {
+pub(crate) struct PurgeArgs {
     /// Also remove voided readings, and old versions that corrections have fully replaced. This
     /// rewrites all readings, so a counter may need as much free disk space as one partition takes.
     #[arg(long)]
@@ -48,7 +47,7 @@ pub struct PurgeArgs {
 
 /// Why keys of erased tenants may remain.
 #[derive(Debug, Error)]
-pub enum PurgeError {
+pub(crate) enum PurgeError {
     /// A request failed.
     #[error("{0}{remedy}", remedy = remedy(.0))]
     Client(#[from] ClientError),
@@ -65,32 +64,13 @@ pub enum PurgeError {
     },
 }
 
-/// What to purge, and how long to retry.
-#[derive(Clone, Copy)]
-pub(super) struct Purge {
-    pub readings: bool,
-    /// For the request that begins the purge.
-    pub begin: RetryArgs,
-    pub retry: RetryArgs,
-}
-
 /// Begins a purge, and shows its progress until it ends. Returns whether the result was written.
 ///
 /// # Errors
 /// A counter did not purge, or that is not known.
-pub async fn purge(args: &PurgeArgs) -> Result<bool, PurgeError> {
-    let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
-    let (readings, retry) = (args.readings, args.retry);
-    let begin = retry.at_first();
-    purge_all(
-        &client,
-        Purge {
-            readings,
-            begin,
-            retry,
-        },
-    )
-    .await?;
+pub(crate) async fn purge(args: &PurgeArgs) -> Result<bool, PurgeError> {
+    let service = connect(&args.node, &args.key, args.retry.retry_for_s, print_error)?;
+    purge_all(&service, args.readings).await?;
     Ok(print(if args.readings {
         PURGED_READINGS
     } else {
@@ -99,8 +79,8 @@ pub async fn purge(args: &PurgeArgs) -> Result<bool, PurgeError> {
 }
 
 /// Lets every counter purge, shows the progress, and names the counters that failed.
-pub(super) async fn purge_all(client: &PublicClient, args: Purge) -> Result<(), PurgeError> {
-    let counters = follow_rounds(client, args).await?;
+pub(super) async fn purge_all(service: &ServiceClient, readings: bool) -> Result<(), PurgeError> {
+    let counters = follow_rounds(service, readings).await?;
     let (stores, mut purged) = (counters.len(), 0);
     for counter in counters {
         let name = match counter.partition {
@@ -121,15 +101,15 @@ pub(super) async fn purge_all(client: &PublicClient, args: Purge) -> Result<(), 
 /// Repeats the purge while the number of partitions that lack space falls: other partitions on the
 /// same disk may have freed space.
 async fn follow_rounds(
-    client: &PublicClient,
-    args: Purge,
+    service: &ServiceClient,
+    readings: bool,
 ) -> Result<Vec<CounterPurge>, ClientError> {
     let mut lacked = usize::MAX;
     loop {
-        let counters = follow(client, args).await?;
+        let counters = follow(service, readings).await?;
         let lacking = counters
             .iter()
-            .filter(|counter| lacks_space(counter))
+            .filter(|counter| counter.partition.is_some() && counter.lacks_space)
             .count();
         if lacking == 0 || lacking >= lacked {
             return Ok(counters);
@@ -138,29 +118,24 @@ async fn follow_rounds(
     }
 }
 
-fn lacks_space(counter: &CounterPurge) -> bool {
-    let problem = counter.problem.as_deref().unwrap_or_default();
-    counter.partition.is_some() && problem.contains(NO_ROOM)
-}
-
 /// Returns how the purge ended at each counter.
-async fn follow(client: &PublicClient, args: Purge) -> Result<Vec<CounterPurge>, ClientError> {
+async fn follow(service: &ServiceClient, readings: bool) -> Result<Vec<CounterPurge>, ClientError> {
     let progress = Progress::new("waiting for the counters to begin");
-    let begin = async || {
-        if args.readings {
-            client.begin_readings_purge().await
+    let begin = || async {
+        if readings {
+            service.api.begin_readings_purge().await
         } else {
-            client.begin_purge().await
+            service.api.begin_purge().await
         }
     };
-    let status = async || {
-        if args.readings {
-            client.readings_purge_status().await
+    let status = || async {
+        if readings {
+            service.api.readings_purge_status().await
         } else {
-            client.purge_status().await
+            service.api.purge_status().await
         }
     };
-    let begun = retried(args.begin, print_error, begin).await?;
+    let begun = service.retried(begin).await?;
     let (mut counters, mut pause) = (begun.counters, POLL_MIN);
     while counters.iter().any(is_purging) {
         let purging = counters.iter().filter(|counter| is_purging(counter));
@@ -171,7 +146,7 @@ async fn follow(client: &PublicClient, args: Purge) -> Result<Vec<CounterPurge>,
         progress.show(text);
         tokio::time::sleep(pause).await;
         pause = POLL_MAX.min(2 * pause);
-        let now = retried(args.retry, print_error, &status).await?;
+        let now = service.retried(status).await?;
         update(&mut counters, &now.counters);
     }
     Ok(counters)

@@ -11,15 +11,16 @@ use serde_json::json;
 use thiserror::Error;
 
 use crate::cli::add::{REQUEST_ITEMS_MAX, post, with_reason};
-use crate::cli::client::retry::{RetryArgs, remedy, warn};
-use crate::cli::client::target::Target;
+use crate::cli::client::connect::connect;
+use crate::cli::client::retry::{remedy, warner};
 use crate::cli::load::{Check, LoadArgs, LoadError, post_files};
 use crate::cli::output::print::{print, print_json};
 use crate::cli::void_check::{CheckError, Effect, LookUp, Place, Rows, check, check_scope};
-use headcount_client::{ClientError, PublicClient};
+use headcount_client::ClientError;
 use headcount_import::Shown;
 use headcount_model::plural::agree;
-use headcount_model::{NameError, TenantName, check_item_id};
+use headcount_model::{NameError, PostKind, TenantName, check_item_id};
+use headcount_service_client::RetryLimits;
 
 /// Extensions by which an argument is taken for a file, even for one that does not exist.
 const EXTENSIONS: [&str; 13] = [
@@ -62,7 +63,7 @@ Void a reading, or wrong rows that were loaded with --id-from-row:
 In a script, or if a name looks like a file:
   headcount void --tenant=acme --id=report.csv"
 )]
-pub struct VoidArgs {
+pub(crate) struct VoidArgs {
     /// Id to void for --tenant; never treated as a file name. Repeatable.
     #[arg(
         long = "id",
@@ -93,7 +94,7 @@ pub struct VoidArgs {
 
 /// Why not every id was voided.
 #[derive(Debug, Error)]
-pub enum VoidError {
+pub(crate) enum VoidError {
     /// The arguments are not all files, and not clearly a tenant and its ids.
     #[error(
         "there is no file {0:?}; nothing was voided. To void ids, write `headcount void TENANT \
@@ -144,8 +145,7 @@ pub enum VoidError {
 
 impl VoidError {
     /// The exit status, which after a signal is that of `load`.
-    #[must_use]
-    pub fn exit_status(&self) -> u8 {
+    pub(crate) fn exit_status(&self) -> u8 {
         match self {
             Self::Files(error) => error.exit_status(),
             _ => 1,
@@ -157,16 +157,16 @@ impl VoidError {
 ///
 /// # Errors
 /// The arguments are invalid or ambiguous, or not every void was acknowledged.
-pub async fn void(args: &VoidArgs) -> Result<(), VoidError> {
+pub(crate) async fn void(args: &VoidArgs) -> Result<(), VoidError> {
     if args.short_help {
         // This prints the help and ends the process.
         let _ = crate::cli::parse(["headcount", "void", "--help"].map(Into::into));
         return Ok(());
     }
     let target = if args.readings {
-        Target::ReadingVoids
+        PostKind::ReadingVoids
     } else {
-        Target::Voids
+        PostKind::Voids
     };
     let check = if args.unchecked {
         Check::Unchecked
@@ -232,32 +232,28 @@ async fn void_ids(
     tenant: &str,
     ids: &[String],
     args: &LoadArgs,
-    target: Target,
+    target: PostKind,
     check: Check,
 ) -> Result<(), VoidError> {
     TenantName::new(tenant).map_err(|why| VoidError::Invalid("tenant", tenant.to_owned(), why))?;
     for id in ids {
         check_item_id(id).map_err(|why| VoidError::Invalid("id", id.clone(), why))?;
     }
-    let client = || PublicClient::new(&args.node.url)?.with_key(&args.key.key);
-    let retry = RetryArgs {
-        retry_for_s: args.retry_for_s,
-    };
+    let retry = RetryLimits::of(args.retry_for_s);
+    let service = &connect(&args.node, &args.key, retry, warner(args.json))?;
     let mut effect = None;
     if check == Check::LookUp {
         let look_up = LookUp {
-            client: &client()?,
+            service,
             target,
             of_correction: false,
-            retry,
-            tell: &|text| warn(text, args.json),
         };
         effect = Some(check_ids(look_up, tenant, ids, args).await?);
     }
     if !args.dry_run {
         let items = Vec::from_iter(ids.iter().map(|id| json!({"id": id, "tenant": tenant})));
         let size = args.batch_items.clamp(1, REQUEST_ITEMS_MAX);
-        let posted = post(&client()?, target, &items, size, retry, args.json).await;
+        let posted = post(service, target, &items, size).await;
         posted.map_err(|stop| VoidError::Stopped {
             accepted: stop.accepted,
             ids: ids.len(),
@@ -298,7 +294,7 @@ fn print_result(
     ids: &[String],
     effect: Option<&Effect>,
     args: &LoadArgs,
-    target: Target,
+    target: PostKind,
 ) -> bool {
     if args.json {
         let mut result = effect.map_or_else(|| json!({}), |effect| json!(effect));

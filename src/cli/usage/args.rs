@@ -4,15 +4,15 @@
 //! `--where` have defaults of their own.
 
 use clap::builder::{ArgPredicate, PossibleValue, PossibleValuesParser};
-use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
+use clap::{Args, ValueEnum};
 use headcount_calendar::{Step, zone};
-use headcount_client::{MeterRequest, MeterTenants, UsageRequest};
+use headcount_client::{MeterParams, MeterTenants, UsageParams};
 use headcount_model::{Aggregate, BUCKETS_MAX, Decimal, Measure, TenantName, check_meter_name};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::cli::ListArgs;
+use crate::cli::client::meter_hint::MeterHint;
 use crate::config::InvalidSetting;
 
 const PERIOD: &str = "Period";
@@ -28,7 +28,12 @@ const AGGREGATES: [(&str, &str); 5] = [
 
 /// The arguments of `headcount usage`.
 #[derive(Debug, Args)]
-pub struct UsageArgs {
+#[command(
+    mut_arg("from", |arg| arg.help("Start of the period: a date such as 2025-05-01, or a timestamp \
+        on a quarter-hour. Defaults to the first day of this month. With --meter, --from and --to \
+        may be any timestamp"))
+)]
+pub(crate) struct UsageArgs {
     /// Tenant whose usage to print. Omit for all tenants.
     #[arg(value_name = "TENANT", conflicts_with = "prefix", allow_negative_numbers = true,
           value_parser = TenantName::new)]
@@ -52,28 +57,9 @@ pub struct UsageArgs {
     /// Like --format json, with warnings and errors in JSON too.
     #[arg(long, conflicts_with = "format")]
     pub json: bool,
-    // Not a flattened `PeriodArgs`: programs use these four fields, with these types.
-    /// Start of the period: a date such as 2025-05-01, or a timestamp on a quarter-hour. Defaults
-    /// to the first day of this month. With --meter, --from and --to may be any timestamp.
-    #[arg(long, value_name = "DATE", help_heading = PERIOD)]
-    pub from: Option<String>,
-    /// End of the period (exclusive). Defaults to the end of the current quarter-hour.
-    #[arg(long, value_name = "DATE", help_heading = PERIOD, requires = "from")]
-    pub to: Option<String>,
-    /// Split the period into buckets of this length, starting at --from. By default the whole
-    /// period is one bucket.
-    #[arg(long, value_name = "STEP", help_heading = PERIOD,
-          value_parser = Step::ALL.map(Step::as_str))]
-    pub step: Option<String>,
-    /// Whether --tz was given. If not, and `tz` is UTC, the request has no zone.
-    // It precedes `tz`, because clap forgets an argument when it fills its field.
+    /// The period.
     #[command(flatten)]
-    pub tz_given: ZoneGiven,
-    /// Time zone of the dates, such as Europe/Berlin. Defaults to the offset in --from, or else
-    /// UTC.
-    #[arg(long, value_name = "ZONE", help_heading = PERIOD, default_value = "UTC",
-          hide_default_value = true, value_parser = zone)]
-    pub tz: TimeZone,
+    pub period: PeriodArgs,
     /// Count over a rolling window of N steps. With --step day --window 30, each day shows the ids
     /// of the 30 days up to and including that day, even days before --from. The total still covers
     /// only the period.
@@ -113,37 +99,9 @@ pub struct UsageArgs {
     pub total: bool,
 }
 
-/// Whether the command line has `--tz`. It adds no flag.
-#[derive(Debug, Clone, Copy)]
-pub struct ZoneGiven(pub bool);
-
-impl FromArgMatches for ZoneGiven {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let source = matches.value_source("tz");
-        Ok(Self(
-            source.is_some_and(|source| source != ValueSource::DefaultValue),
-        ))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
-
-impl Args for ZoneGiven {
-    fn augment_args(command: Command) -> Command {
-        command
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        command
-    }
-}
-
 /// A period and its buckets.
 #[derive(Debug, Args)]
-pub struct PeriodArgs {
+pub(crate) struct PeriodArgs {
     /// Start of the period: a date such as 2025-05-01, or a timestamp on a quarter-hour. Defaults
     /// to the first day of this month.
     #[arg(long, value_name = "DATE", help_heading = PERIOD)]
@@ -163,21 +121,27 @@ pub struct PeriodArgs {
 }
 
 impl PeriodArgs {
-    /// Builds a request for this period. `now` determines the default start.
-    pub(super) fn request(&self, now: Timestamp) -> UsageRequest {
+    /// The start of the period. `now` determines the default.
+    pub(super) fn start(&self, now: Timestamp) -> String {
         let zone = self.tz.clone().unwrap_or(TimeZone::UTC);
         let month = || zone.to_datetime(now).date().first_of_month().to_string();
-        UsageRequest {
-            from: self.from.clone().unwrap_or_else(month),
-            to: self.to.clone(),
-            step: self.step.clone(),
-            tz: self
-                .tz
-                .as_ref()
-                .and_then(TimeZone::iana_name)
-                .map(str::to_owned),
-            ..UsageRequest::default()
-        }
+        self.from.clone().unwrap_or_else(month)
+    }
+
+    fn zone_name(&self) -> Option<&str> {
+        self.tz.as_ref()?.iana_name()
+    }
+
+    pub(super) fn params(&self, now: Timestamp) -> UsageParams {
+        let mut params = UsageParams::new(self.start(now));
+        params = self.to.iter().fold(params, UsageParams::to);
+        params = self.step.iter().fold(params, UsageParams::step);
+        self.zone_name().into_iter().fold(params, UsageParams::tz)
+    }
+
+    /// Makes the command that `hint` suggests read this period.
+    pub(super) fn added_to<'a>(&self, hint: MeterHint<'a>, now: Timestamp) -> MeterHint<'a> {
+        hint.with_period(&self.start(now), self.to.as_deref(), self.zone_name())
     }
 }
 
@@ -217,7 +181,7 @@ fn measures() -> PossibleValuesParser {
 
 /// A format of `headcount usage`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum UsageFormat {
+pub(crate) enum UsageFormat {
     /// A table with a bar chart.
     Table,
     /// A header, and a row for each tenant, group and bucket.
@@ -296,7 +260,7 @@ impl UsageArgs {
             Some(_) if Measure::named(&self.measure) != Some(Measure::Distinct) => {
                 "a window counts distinct ids; drop --window or --measure"
             }
-            Some(_) if self.step.is_none() => "it counts steps; add one such as --step day",
+            Some(_) if self.period.step.is_none() => "it counts steps; add one such as --step day",
             _ => return Ok(()),
         };
         let key = "window";
@@ -313,51 +277,43 @@ impl UsageArgs {
         }
     }
 
-    /// Builds the meter request. `now` determines the default period.
-    pub(super) fn meter_request(
-        &self,
-        meter: &str,
-        now: Timestamp,
-    ) -> (MeterTenants, MeterRequest) {
-        let tenants = match &self.tenant {
+    /// The tenants whose meter is read.
+    pub(super) fn meter_tenants(&self) -> MeterTenants {
+        match &self.tenant {
             Some(tenant) => MeterTenants::One(tenant.as_str().to_owned()),
             None => MeterTenants::All {
                 prefix: self.list.prefix.clone().unwrap_or_default(),
                 at_least: self.at_least.map(|minimum| minimum.to_string()),
             },
-        };
-        let request = MeterRequest {
-            meter: meter.to_owned(),
-            period: self.request(now),
-            by: self.by.clone(),
-            filters: self.filters.clone(),
-            limit: None,
-        };
-        (tenants, request)
+        }
     }
 
-    /// Builds the usage request. `now` determines the default period.
-    pub(super) fn request(&self, now: Timestamp) -> UsageRequest {
-        // A program may have set the field after parsing.
-        let has_zone = self.tz_given.0 || self.tz.iana_name() != Some("UTC");
-        let period = PeriodArgs {
-            from: self.from.clone(),
-            to: self.to.clone(),
-            step: self.step.clone(),
-            tz: has_zone.then(|| self.tz.clone()),
-        };
-        UsageRequest {
-            measure: Some(self.measure.clone()),
-            consistency: self.list.consistency.clone(),
-            after: self.list.after.clone(),
-            ..period.request(now)
+    /// The read of a meter. `now` determines the default period.
+    pub(super) fn meter_params(&self, meter: &str, now: Timestamp) -> MeterParams {
+        let mut params = MeterParams::new(meter, self.params(now));
+        params = self.by.iter().fold(params, MeterParams::by);
+        params = self.of.iter().fold(params, MeterParams::distinct);
+        for (name, text) in &self.filters {
+            params = params.filter(name, text);
         }
+        self.top
+            .into_iter()
+            .map(usize::from)
+            .fold(params, MeterParams::top)
+    }
+
+    /// The period and the measure. `now` determines the default period.
+    pub(super) fn params(&self, now: Timestamp) -> UsageParams {
+        let mut params = self.period.params(now).measure(&self.measure);
+        params = self.window.into_iter().fold(params, UsageParams::window);
+        params = self.list.after.iter().fold(params, UsageParams::after);
+        params.consistency(&self.list.consistency)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
+    use clap::{Command, Parser};
 
     use super::*;
 
@@ -372,30 +328,15 @@ mod tests {
         let now = "2025-05-31T23:00:00Z".parse().unwrap();
         for (tz, from) in [("UTC", "2025-05-01"), ("Europe/Berlin", "2025-06-01")] {
             let line = Line::parse_from(["usage", "--tz", tz]);
-            assert_eq!(line.args.request(now).from, from);
+            assert_eq!(line.args.period.start(now), from);
         }
     }
 
     #[test]
-    fn the_period_has_the_fields_and_types_of_release_0_3() {
-        let line = Line::parse_from(["usage", "--from", "a", "--to", "b", "--step", "day"]);
-        let UsageArgs {
-            from, to, step, tz, ..
-        } = line.args;
-        let texts: [Option<String>; 3] = [from, to, step];
-        assert_eq!(texts, ["a", "b", "day"].map(|text| Some(text.to_owned())));
-        assert_eq!(TimeZone::iana_name(&tz), Some("UTC"));
-    }
-
-    #[test]
     fn only_a_zone_that_was_given_is_sent() {
-        let sent = |args: &UsageArgs| args.request(Timestamp::UNIX_EPOCH).tz;
         let given = Line::parse_from(["usage", "--tz", "UTC"]).args;
-        assert_eq!(sent(&given).as_deref(), Some("UTC"));
-        let mut args = Line::parse_from(["usage"]).args;
-        assert_eq!(sent(&args), None);
-        args.tz = zone("Europe/Berlin").unwrap();
-        assert_eq!(sent(&args).as_deref(), Some("Europe/Berlin"));
+        assert_eq!(given.period.zone_name(), Some("UTC"));
+        assert_eq!(Line::parse_from(["usage"]).args.period.zone_name(), None);
     }
 
     #[test]

@@ -5,14 +5,13 @@
 
 use std::fmt::Write;
 
-use headcount_calendar::{Asked, Schedule};
+use headcount_calendar::{Asked, Resolution, Schedule};
 use headcount_client::{Cohort, TenantCohorts};
 use indicatif::HumanCount;
-use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
 use super::args::PeriodArgs;
-use super::cohorts::CohortsArgs;
+use super::cohorts_args::CohortsArgs;
 use super::table::{date, in_steps, span};
 use crate::cli::counts::listing::visible;
 
@@ -126,17 +125,14 @@ impl<'a> Triangle<'a> {
 fn is_last_cut(period: &PeriodArgs, cohorts: &[Cohort], now: Timestamp) -> Option<bool> {
     let end: Timestamp = cohorts.last()?.to.parse().ok()?;
     let later = end.checked_add(SignedDuration::from_mins(15)).ok()?;
-    let (from, to, utc) = (period.request(now).from, later.to_string(), TimeZone::UTC);
+    let (from, to) = (period.start(now), later.to_string());
     let asked = Asked {
         from: &from,
         to: Some(&to),
         step: Some(period.step.as_deref()?.parse().ok()?),
-        zone: period.tz.as_ref().unwrap_or(&utc),
+        zone: period.tz.as_ref(),
     };
-    let longer = match period.tz {
-        Some(_) => Schedule::new(asked, now.as_second()),
-        None => Schedule::following_from(asked, now.as_second()),
-    };
+    let longer = Schedule::new(Resolution::Quarter, asked, now.as_second());
     Some(longer.ok()?.boundaries().len() == cohorts.len() + 1)
 }
 

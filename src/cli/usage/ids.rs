@@ -2,7 +2,8 @@
 //!
 //! Invariant: all pages have one period.
 
-use headcount_client::{ClientError, PublicClient, UsagePage, UsagePageRequest, UsageRequest};
+use headcount_client::{ClientError, PublicClient, UsagePage, UsagePageRequest, UsageParams};
+use headcount_service_client::List;
 use jiff::Timestamp;
 
 use super::args::{UsageArgs, UsageFormat};
@@ -19,27 +20,27 @@ pub(super) const ERASED: &str = "the tenant is erased, with all its events";
 
 pub(super) struct IdReport<'a> {
     args: &'a UsageArgs,
-    request: UsageRequest,
+    now: Timestamp,
+    params: UsageParams,
     has_events: bool,
     is_erased: bool,
 }
 
 impl<'a> IdReport<'a> {
     pub(super) fn new(args: &'a UsageArgs) -> Self {
+        let now = Timestamp::now();
         Self {
             args,
-            request: args.request(Timestamp::now()),
+            now,
+            params: args.params(now),
             has_events: false,
             is_erased: false,
         }
     }
 }
 
-impl Report for IdReport<'_> {
+impl List for IdReport<'_> {
     type Page = UsagePage;
-
-    /// The API's maximum page size, in tenants. The server shrinks pages that have many buckets.
-    const LIMIT_MAX: usize = 1_000;
 
     /// The usage of one tenant is a single page.
     async fn read(
@@ -48,26 +49,16 @@ impl Report for IdReport<'_> {
         cursor: Option<&str>,
         limit: usize,
     ) -> Result<UsagePage, ClientError> {
-        let Self { args, request, .. } = self;
+        let Self { args, params, .. } = self;
         let Some(tenant) = &args.tenant else {
             let page = UsagePageRequest {
                 prefix: args.list.prefix.clone(),
                 cursor: cursor.map(str::to_owned),
                 limit: Some(limit),
             };
-            return match args.window {
-                Some(steps) => Ok(client
-                    .rolling_usage_page(request, &page, steps)
-                    .await?
-                    .usage),
-                None => client.usage_page(request, &page).await,
-            };
+            return client.usage_page_with(params, &page).await;
         };
-        let tenant = tenant.as_str();
-        let usage = match args.window {
-            Some(steps) => client.rolling_usage(tenant, request, steps).await?.usage,
-            None => client.usage(tenant, request).await?,
-        };
+        let usage = client.usage_with(tenant.as_str(), params).await?;
         Ok(UsagePage {
             next_cursor: None,
             exact: usage.exact,
@@ -75,6 +66,15 @@ impl Report for IdReport<'_> {
             tenants: vec![usage],
         })
     }
+
+    fn next_cursor(page: &UsagePage) -> Option<&str> {
+        page.next_cursor.as_deref()
+    }
+}
+
+impl Report for IdReport<'_> {
+    /// The API's maximum page size, in tenants. The server shrinks pages that have many buckets.
+    const LIMIT_MAX: usize = 1_000;
 
     fn take(&mut self, page: UsagePage, output: &mut Output) -> PageText {
         let first = page.tenants.first();
@@ -86,15 +86,16 @@ impl Report for IdReport<'_> {
         self.has_events |= buckets.any(|bucket| bucket.count > 0);
         self.is_erased |= page.tenants.iter().any(|tenant| tenant.erased);
         // Pin the end for later pages: the default moves with the server's clock.
-        if let Some(last) = first.and_then(|usage| usage.buckets.last()) {
-            self.request.to.get_or_insert_with(|| last.to.clone());
+        if let Some(last) = first.and_then(|usage| usage.buckets.last())
+            && self.args.period.to.is_none()
+        {
+            self.params = self.params.clone().to(&last.to);
         }
         PageText {
             text: layout::page(self.args, &page, output),
             warnings: warnings.cloned().unwrap_or_default(),
             exact: page.exact,
             missing_partitions: page.missing_partitions,
-            next_cursor: page.next_cursor,
         }
     }
 
@@ -107,12 +108,8 @@ impl Report for IdReport<'_> {
             return None;
         }
         let list = &self.args.list;
-        // The first page may have set `to`, which the user did not ask for.
-        let period = UsageRequest {
-            to: self.args.to.clone(),
-            ..self.request.clone()
-        };
-        let meters = MeterHint::new(client, &list.node).with_period(&period);
+        let meters = MeterHint::new(client, &list.node);
+        let meters = self.args.period.added_to(meters, self.now);
         let hint = match &self.args.tenant {
             Some(tenant) => meters.for_tenants(&[tenant.as_str()]).await,
             None => meters.for_prefix(list.prefix.as_deref()).await,

@@ -4,7 +4,8 @@
 
 use std::fmt::Write;
 
-use headcount_client::{Rolling, TenantUsage, UsagePage};
+use headcount_client::{TenantUsage, UsagePage};
+use serde::Serialize;
 
 use super::args::{UsageArgs, UsageFormat};
 use super::output::Output;
@@ -15,8 +16,16 @@ const CSV_HEADER: &str = "tenant,measure,from,to,count,exact\n";
 /// The window comes last, so that the other columns keep their positions.
 const ROLLING_CSV_HEADER: &str = "tenant,measure,from,to,count,exact,window\n";
 
+/// Usage in rolling windows, as the API answers.
+#[derive(Serialize)]
+struct Rolling<'a> {
+    window: u32,
+    #[serde(flatten)]
+    usage: &'a TenantUsage,
+}
+
 pub(super) fn page(args: &UsageArgs, page: &UsagePage, output: &mut Output) -> String {
-    let (step, window) = (args.step.as_deref(), args.window);
+    let (step, window) = (args.period.step.as_deref(), args.window);
     let mut text = output.head(|_| window.map_or(CSV_HEADER, |_| ROLLING_CSV_HEADER).to_owned());
     if output.format == UsageFormat::Table && args.tenant.is_none() && step.is_none() {
         text += &table::of_totals(page, output.listed == 0, output.terminal);
@@ -40,7 +49,7 @@ pub(super) fn page(args: &UsageArgs, page: &UsagePage, output: &mut Output) -> S
 }
 
 fn csv(args: &UsageArgs, usage: &TenantUsage, output: &Output) -> String {
-    let field = |text: &str| output.csv_field(text);
+    let field = |text| output.csv_field(text);
     let (tenant, measure, exact) = (field(&usage.tenant), field(&usage.measure), usage.exact);
     let window = args
         .window

@@ -5,18 +5,17 @@
 
 use std::collections::BTreeSet;
 
-use headcount_books::OPEN_DIMENSION;
-use headcount_client::{
-    ClientError, MeterPage, MeterParams, MeterRequest, MeterTenants, PublicClient,
-};
-use headcount_model::{Decimal, Measure};
+use headcount_client::{ClientError, MeterPage, MeterParams, MeterTenants, PublicClient};
+use headcount_model::{Decimal, Measure, RESERVED_DIMENSION};
+use headcount_service_client::List;
 use jiff::Timestamp;
 
 use super::meter_layout::MeterLayout;
 use super::output::Output;
 use super::pager::{PageText, Report};
-use super::{UsageArgs, UsageError, estimates};
+use super::{UsageArgs, estimates};
 use crate::cli::client::known_names::KnownNames;
+use crate::cli::client::listing::ListError;
 
 pub(in crate::cli) const NO_TENANTS: &str = "no tenant has such readings; with a tenant, this \
     command names its meters if it lacks this one";
@@ -43,9 +42,11 @@ impl Seen {
             self.is_erased |= usage.erased;
             self.has_amounts |= usage.total.as_deref().is_some_and(|total| total != "0");
             let dimensions = usage.groups.iter().flat_map(|group| &group.dimensions);
-            let present = dimensions.filter(|(_, text)| text.is_some());
-            self.dimensions
-                .extend(present.map(|(name, _)| name.clone()));
+            for (name, _) in dimensions.filter(|(_, text)| text.is_some()) {
+                if !self.dimensions.contains(name) {
+                    self.dimensions.insert(name.clone());
+                }
+            }
             self.last_tenant = Some(usage.tenant.clone());
         }
     }
@@ -54,34 +55,42 @@ impl Seen {
 pub(super) struct MeterReport<'a> {
     args: &'a UsageArgs,
     tenants: MeterTenants,
-    request: MeterRequest,
+    meter: &'a str,
+    params: MeterParams,
     layout: MeterLayout<'a>,
     seen: Seen,
 }
 
 impl<'a> MeterReport<'a> {
-    pub(super) async fn new(args: &'a UsageArgs, meter: &'a str) -> Result<Self, UsageError> {
+    pub(super) async fn new(
+        client: &PublicClient,
+        args: &'a UsageArgs,
+        meter: &'a str,
+    ) -> Result<Self, ListError> {
         if Measure::named(&args.measure).is_some_and(|measure| measure != Measure::Distinct) {
-            return Err(UsageError::MeasureOfIds(args.measure.clone()));
+            return Err(ListError(format!(
+                "--measure {} counts ids; with --meter, use sum, count, max, latest, distinct or \
+                 digest",
+                args.measure
+            )));
         }
-        let (tenants, mut request) = args.meter_request(meter, Timestamp::now());
-        request.filters.extend(estimates::filter(args, meter).await);
+        let mut params = args.meter_params(meter, Timestamp::now());
+        if let Some((name, text)) = estimates::filter(client, args, meter).await {
+            params = params.filter(name, text);
+        }
         Ok(Self {
             args,
-            tenants,
-            request,
+            tenants: args.meter_tenants(),
+            meter,
+            params,
             layout: MeterLayout::new(args, meter),
             seen: Seen::default(),
         })
     }
 }
 
-impl Report for MeterReport<'_> {
+impl List for MeterReport<'_> {
     type Page = MeterPage;
-
-    /// The maximum number of groups per page. Each page scans the whole period, so large pages are
-    /// cheaper.
-    const LIMIT_MAX: usize = 10_000;
 
     async fn read(
         &self,
@@ -89,37 +98,43 @@ impl Report for MeterReport<'_> {
         cursor: Option<&str>,
         limit: usize,
     ) -> Result<MeterPage, ClientError> {
-        let mut params = MeterParams::from(&self.request).limit(limit);
-        if let Some(top) = self.args.top {
-            params = params.top(top.into());
-        }
+        let params = self.params.clone().limit(limit);
         if self.args.total {
             let prefix = self.args.list.prefix.as_deref().unwrap_or_default();
             return Ok(client.meter_total_with(prefix, &params).await?.into());
         }
-        if let Some(of) = &self.args.of {
-            params = params.distinct(of);
-        }
-        let page = client
+        let mut page = client
             .meter_page_with(&self.tenants, &params, cursor)
             .await?;
         page.check_after(self.seen.last_tenant.as_deref())?;
+        if is_below(&page, self.args) {
+            page.next_cursor = None;
+        }
         Ok(page)
     }
+
+    fn next_cursor(page: &MeterPage) -> Option<&str> {
+        page.next_cursor.as_deref()
+    }
+}
+
+impl Report for MeterReport<'_> {
+    /// The maximum number of groups per page. Each page scans the whole period, so large pages are
+    /// cheaper.
+    const LIMIT_MAX: usize = 10_000;
 
     fn take(&mut self, mut page: MeterPage, output: &mut Output) -> PageText {
         let is_first = !self.seen.has_page;
         self.seen.add(&page);
-        self.request.keep_period_of(&page);
-        if matches!(self.tenants, MeterTenants::One(_)) && is_below(&page, self.args.at_least) {
-            (page.tenants, page.next_cursor) = (Vec::new(), None);
+        self.params.keep_period_of(&page);
+        if is_below(&page, self.args) {
+            page.tenants.clear();
         }
         PageText {
             text: self.layout.page(&page, output),
             warnings: if is_first { page.warnings } else { Vec::new() },
             exact: page.exact,
             missing_partitions: page.missing_partitions,
-            next_cursor: page.next_cursor,
         }
     }
 
@@ -129,17 +144,17 @@ impl Report for MeterReport<'_> {
 
     /// A mistyped name reads 0, like a meter without readings.
     async fn hint(&self, client: &PublicClient, exact: bool) -> Option<String> {
-        let (args, request, seen) = (self.args, &self.request, &self.seen);
-        let has_groups = request.by.iter().all(|name| seen.dimensions.contains(name));
+        let (args, seen) = (self.args, &self.seen);
+        let has_groups = args.by.iter().all(|name| seen.dimensions.contains(name));
         if seen.is_erased {
             return Some(ERASED_READINGS.to_owned());
         } else if !exact || seen.is_warned || seen.has_amounts && has_groups {
             return None;
         }
-        let asked = args.dimensions().filter(|name| *name != OPEN_DIMENSION);
+        let asked = args.dimensions().filter(|name| *name != RESERVED_DIMENSION);
         if let Some(tenant) = &args.tenant {
             let known = KnownNames::of(client.all_meters_of(tenant.as_str()).await)?;
-            return known.unknown_in_meter(&request.meter, asked);
+            return known.unknown_in_meter(self.meter, asked);
         } else if seen.last_tenant.is_none() && args.at_least.is_none() {
             return Some(NO_TENANTS.to_owned());
         }
@@ -147,13 +162,13 @@ impl Report for MeterReport<'_> {
         let prefix = args.list.prefix.as_deref().unwrap_or_default();
         let known = KnownNames::of(client.all_meters(prefix).await)?;
         let unseen = asked.filter(|name| !seen.dimensions.contains(*name));
-        (known.unknown_in_meter(&request.meter, unseen)).filter(|_| known.is_truncated)
+        (known.unknown_in_meter(self.meter, unseen)).filter(|_| known.is_truncated)
     }
 }
 
 /// Applies `--at-least` to a single tenant; the API supports that filter only for lists.
-fn is_below(page: &MeterPage, at_least: Option<Decimal>) -> bool {
+fn is_below(page: &MeterPage, args: &UsageArgs) -> bool {
     let totals = page.tenants.iter().map(|usage| usage.total.as_deref());
     let mut totals = totals.map(|total_text| total_text.and_then(|total| Decimal::sum(total).ok()));
-    totals.any(|total| total < at_least)
+    args.tenant.is_some() && totals.any(|total| total < args.at_least)
 }

@@ -62,7 +62,7 @@ impl<'a> MeterLayout<'a> {
     pub(super) fn page(&mut self, page: &MeterPage, output: &mut Output) -> String {
         let mut text = output.head(|output| self.csv_header(output));
         let args = self.args;
-        let is_list = args.lists_tenants() && args.step.is_none() && args.by.is_empty();
+        let is_list = args.lists_tenants() && args.period.step.is_none() && args.by.is_empty();
         if output.format == UsageFormat::Table && is_list {
             text += &self.table(page, output).of_totals(output.listed == 0);
             output.listed += page.tenants.len() as u64;
@@ -207,7 +207,7 @@ impl<'a> MeterLayout<'a> {
             if fixed.any(|column| column == name) {
                 format!("dimension:{name},")
             } else {
-                output.csv_field(name) + ","
+                format!("{},", output.csv_field(name))
             }
         };
         let dimensions: String = self.args.by.iter().map(column).collect();
@@ -233,16 +233,21 @@ impl<'a> MeterLayout<'a> {
             .into_iter()
             .skip(self.first_column())
             .chain(dimensions);
-        let names = Vec::from_iter(names.map(|name| output.csv_field(&name))).join(",");
+        let mut head = String::with_capacity(64);
+        names.for_each(|name| head.extend([&*output.csv_field(&name), ","]));
         let of = self.args.of.as_deref();
         let of = of.map_or_else(String::new, |name| format!(",{}", output.csv_field(name)));
-        let mut text = String::new();
+        let exact = if exact { ",true" } else { ",false" };
+        let mut text = String::with_capacity(buckets.len() * (head.len() + 96));
         for bucket in buckets {
             let (from, to) = (output.csv_field(&bucket.from), output.csv_field(&bucket.to));
+            text.extend([&*head, &from, ",", &to, ","]);
             let value = bucket.value.as_deref().unwrap_or_default();
-            let value =
-                Decimal::sum(value).map_or_else(|_| output.csv_field(value), |sum| sum.to_string());
-            let _ = writeln!(text, "{names},{from},{to},{value},{exact}{of}");
+            match Decimal::sum(value) {
+                Ok(sum) => _ = write!(text, "{sum}"),
+                Err(_) => text += &output.csv_field(value),
+            }
+            text.extend([exact, &of, "\n"]);
         }
         text
     }

@@ -49,7 +49,7 @@ impl MeterTable<'_> {
     /// A line per group, or a table per group with `--step`. `is_whole` means that these are all of
     /// the tenant's groups.
     pub(super) fn of_groups(&self, groups: &[MeterGroup], is_whole: bool) -> String {
-        if self.args.step.is_none() {
+        if self.args.period.step.is_none() {
             let rows = groups
                 .iter()
                 .map(|group| (self.label(group), group.total.as_deref(), is_whole));
@@ -70,7 +70,7 @@ impl MeterTable<'_> {
     fn period(&self, usage: &MeterUsage) -> String {
         let from = usage.buckets.first().map_or("", |bucket| &bucket.from);
         let to = usage.buckets.last().map_or("", |bucket| &bucket.to);
-        let span = span([from, to], self.args.step.as_deref(), &self.page.tz);
+        let span = span([from, to], self.args.period.step.as_deref(), &self.page.tz);
         match &self.args.of {
             Some(of) => format!("distinct values of {of} in {}{span}", self.meter),
             None => format!("{} of {}{span}", self.args.measure, self.meter),
@@ -86,7 +86,7 @@ impl MeterTable<'_> {
     }
 
     fn buckets(&self, buckets: &[MeterBucket], total: Option<&str>) -> String {
-        let buckets = buckets.iter().filter(|_| self.args.step.is_some());
+        let buckets = buckets.iter().filter(|_| self.args.period.step.is_some());
         let are_dates = buckets.clone().all(|bucket| date(&bucket.from).is_some());
         let rows = buckets.map(|bucket| {
             let label = date(&bucket.from)

@@ -3,32 +3,26 @@
 //! Invariant: one page is in memory at a time, and a report that is incomplete or less exact than
 //! asked for ends in an error.
 
-use std::collections::BTreeSet;
-
-use headcount_client::{ClientError, PublicClient};
+use headcount_client::PublicClient;
+use headcount_service_client::{List, PageSize, ServiceClient};
 use indicatif::ProgressBar;
 
+use super::UsageArgs;
 use super::output::Output;
-use super::{UsageArgs, UsageError};
-use crate::cli::client::retry::{Retry, RetryArgs, warn};
+use crate::cli::client::listing::{ListError, Listing, Wording};
+use crate::cli::client::retry::warn;
 use crate::cli::output::print::print;
 
-/// The factor by which the page size shrinks when a scan is too large.
-const PAGE_DIVISOR: usize = 10;
+pub(super) const WORDING: Wording = Wording {
+    whole: "usage",
+    row: "tenant",
+    doubt: "it may lack events and tenants",
+};
 
 /// What differs between the reports of ids and of meters.
-pub(super) trait Report {
-    type Page;
-
+pub(super) trait Report: List {
     /// The largest `limit` of a page.
     const LIMIT_MAX: usize;
-
-    async fn read(
-        &self,
-        client: &PublicClient,
-        cursor: Option<&str>,
-        limit: usize,
-    ) -> Result<Self::Page, ClientError>;
 
     /// Formats a page, and pins the period for the following pages.
     fn take(&mut self, page: Self::Page, output: &mut Output) -> PageText;
@@ -48,88 +42,39 @@ pub(super) struct PageText {
     pub warnings: Vec<String>,
     pub exact: bool,
     pub missing_partitions: Vec<u16>,
-    pub next_cursor: Option<String>,
 }
 
 /// Prints all pages. Returns whether all were written.
 pub(super) async fn print_pages<R: Report>(
     args: &UsageArgs,
-    mut report: R,
+    service: &ServiceClient,
+    report: R,
     progress: &ProgressBar,
-) -> Result<bool, UsageError> {
-    let client = PublicClient::new(&args.list.node.url)?.with_key(&args.list.key.key)?;
+) -> Result<bool, ListError> {
     let tell = |text: &str| progress.suspend(|| warn(text, args.json));
     let mut output = Output::new(args);
-    let (mut cursor, mut limit) = (None::<String>, R::LIMIT_MAX);
-    let (mut exact, mut missing) = (true, BTreeSet::new());
-    let has_pages = args.lists_tenants() && args.top.is_none();
-    loop {
-        let read = async |limit| report.read(&client, cursor.as_deref(), limit).await;
-        let page = read_shrinking(args.list.retry, has_pages, &mut limit, tell, read).await;
-        let page = page.map_err(|error| match output.listed {
-            0 => UsageError::Client(error),
-            listed => UsageError::Incomplete(listed, error),
-        })?;
-        limit = R::LIMIT_MAX.min(2 * limit);
-        let page = report.take(page, &mut output);
+    let mut listing = Listing::new(WORDING);
+    let size = if args.lists_tenants() && args.top.is_none() {
+        PageSize::adaptive(R::LIMIT_MAX)
+    } else {
+        PageSize::fixed(R::LIMIT_MAX)
+    };
+    let mut pages = service.pages(report, size);
+    while let Some(page) =
+        (pages.next().await).map_err(|it| listing.broken_off(output.listed, it))?
+    {
+        let page = pages.list.take(page, &mut output);
         page.warnings.iter().for_each(|warning| tell(warning));
         if !print(&page.text) {
             return Ok(false);
         }
-        exact &= page.exact;
-        missing.extend(page.missing_partitions);
-        cursor = page.next_cursor;
-        if cursor.is_none() {
-            break;
-        }
+        listing.add_page(page.exact, &page.missing_partitions);
         progress.set_position(output.listed);
     }
+    let (mut report, exact) = (pages.list, listing.is_exact);
     let is_written = print(&(report.close(&output) + &output.tail(exact)));
-    if let Some(hint) = report.hint(&client, exact).await {
+    if let Some(hint) = report.hint(&service.api, exact).await {
         tell(&hint);
     }
-    verdict(args.list.consistency.as_deref(), exact, missing).map(|()| is_written)
-}
-
-/// Reads a page, with retries. Lowers `limit` around tenants with many events.
-pub(in crate::cli) async fn read_shrinking<T>(
-    retry: RetryArgs,
-    has_pages: bool,
-    limit: &mut usize,
-    tell: impl Fn(&str),
-    read: impl AsyncFn(usize) -> Result<T, ClientError>,
-) -> Result<T, ClientError> {
-    let mut retry = Retry::new(retry);
-    loop {
-        let error = match read(*limit).await {
-            Ok(page) => return Ok(page),
-            Err(error) => error,
-        };
-        if has_pages && *limit > 1 && smaller_page_may_help(&error) {
-            *limit = limit.div_ceil(PAGE_DIVISOR);
-            if !error.is_retryable() {
-                continue;
-            }
-        }
-        retry.after(error, &tell).await?;
-    }
-}
-
-/// A scan of too many events is refused, and one that takes too long ends with 5xx.
-fn smaller_page_may_help(error: &ClientError) -> bool {
-    error.is_scan_too_large() || matches!(error, ClientError::Unavailable { status: 500.., .. })
-}
-
-/// Checks that a complete answer is as exact as asked for.
-pub(super) fn verdict(
-    consistency: Option<&str>,
-    exact: bool,
-    missing: BTreeSet<u16>,
-) -> Result<(), UsageError> {
-    let may_be_inexact = consistency == Some("eventual");
-    match (missing.is_empty(), exact || may_be_inexact) {
-        (false, _) => Err(UsageError::Partial(missing.into_iter().collect())),
-        (true, false) => Err(UsageError::NotExact),
-        (true, true) => Ok(()),
-    }
+    listing.verdict(&args.list.consistency).map(|()| is_written)
 }

@@ -1,25 +1,20 @@
 //! Groups the rows of a void by id, however many they are.
 //!
-//! Invariant: memory is bounded: rows are sorted in runs in a temporary file, and merged. Ids come
-//! in the order of their tenants and hashes, in which the service finds them fastest.
+//! Invariant: memory is bounded, because many rows are sorted in a temporary file. Ids come in
+//! the order of their tenants and hashes, in which the service finds them fastest.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
-use std::ops::Range;
-use std::os::unix::fs::FileExt;
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::io;
 
-use headcount_import::Shown;
+use headcount_import::{Shown, Sorter, sorter};
 use headcount_model::ItemHash;
 use serde::{Deserialize, Serialize};
 
-/// The memory of the rows that are sorted at once.
-const RUN_BYTES_MAX: usize = 32 << 20;
 /// The most different rows that are kept of one id: the earliest. Ignoring the others can only
 /// refuse a void.
 const SHOWN_ROWS_MAX: usize = 100_000;
+
+type Sorted = Box<dyn Iterator<Item = io::Result<Vec<u8>>>>;
 
 /// Where a row is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -31,12 +26,11 @@ pub(crate) struct Place {
     pub line: u64,
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Row {
-    tenant: String,
-    hash: ItemHash,
+#[derive(Serialize, Deserialize)]
+struct Row<T> {
+    tenant: T,
+    id: T,
     place: Place,
-    id: String,
     shown: Shown,
 }
 
@@ -53,14 +47,14 @@ pub(crate) struct Claim {
     pub shown: BTreeSet<Shown>,
 }
 
-/// The rows of a void.
-#[derive(Default)]
-pub(crate) struct Rows {
-    pending: Vec<Row>,
-    pending_bytes: usize,
-    /// Created for the first run, so that a small void needs no disk.
-    file: Option<File>,
-    runs: Vec<Range<u64>>,
+/// The rows of a void. A sorted record has the tenant, a zero byte, the id's hash, the row's
+/// number, and the [`Row`] in JSON.
+pub(crate) struct Rows(Sorter);
+
+impl Default for Rows {
+    fn default() -> Self {
+        Self(sorter())
+    }
 }
 
 impl Rows {
@@ -70,105 +64,58 @@ impl Rows {
         place: Place,
         shown: Shown,
     ) -> io::Result<()> {
-        let amounts = shown.amounts.iter();
-        let amounts = amounts.map(|amount| size_of_val(amount) + amount.0.len());
-        self.pending_bytes += size_of::<Row>() + tenant.len() + id.len() + amounts.sum::<usize>();
-        self.pending.push(Row {
-            tenant: tenant.to_owned(),
-            hash: ItemHash::of_id(id),
+        let (hash, number) = (ItemHash::of_id(id), place.row.to_be_bytes());
+        let json = serde_json::to_vec(&Row {
+            tenant,
+            id,
             place,
-            id: id.to_owned(),
             shown,
-        });
-        if self.pending_bytes >= RUN_BYTES_MAX {
-            self.write_run()?;
-        }
-        Ok(())
-    }
-
-    fn write_run(&mut self) -> io::Result<()> {
-        let file = match &mut self.file {
-            Some(file) => file,
-            None => self.file.insert(tempfile::tempfile()?),
-        };
-        let (start, mut out) = (file.stream_position()?, BufWriter::new(file));
-        self.pending.sort_unstable();
-        for row in self.pending.drain(..) {
-            serde_json::to_writer(&mut out, &row)?;
-            out.write_all(b"\n")?;
-        }
-        // Asking for the position flushes the buffer.
-        self.runs.push(start..out.stream_position()?);
-        self.pending_bytes = 0;
-        Ok(())
+        })?;
+        self.0
+            .push(&[tenant.as_bytes(), &[0], &hash.0, &number, &json])
     }
 
     /// Returns the ids. With `numbered`, each has the numbers of its rows.
-    pub(crate) fn into_claims(mut self, numbered: bool) -> io::Result<Claims> {
-        self.pending.sort_unstable();
-        let mut sources: Vec<Source> = vec![Box::new(self.pending.into_iter().map(Ok))];
-        if let Some(file) = self.file.map(Arc::new) {
-            sources.extend(self.runs.into_iter().map(|left| {
-                let file = Arc::clone(&file);
-                let lines = BufReader::new(Run { file, left }).lines();
-                Box::new(lines.map(|line| Ok(serde_json::from_str::<Row>(&line?)?))) as Source
-            }));
-        }
-        let mut claims = Claims {
-            sources,
-            heads: BinaryHeap::new(),
+    pub(crate) fn into_claims(self, numbered: bool) -> io::Result<Claims> {
+        let mut records = self.0.finish()?;
+        let next = next_row(&mut records)?;
+        Ok(Claims {
+            records,
+            next,
             numbered,
-        };
-        (0..claims.sources.len()).try_for_each(|source| claims.advance(source))?;
-        Ok(claims)
+        })
     }
 }
 
-/// The unread part of one run.
-struct Run {
-    file: Arc<File>,
-    left: Range<u64>,
+fn next_row(records: &mut Sorted) -> io::Result<Option<Row<String>>> {
+    let Some(record) = records.next().transpose()? else {
+        return Ok(None);
+    };
+    // Names have no zero byte.
+    let after_tenant = record.splitn(2, |byte| *byte == 0).nth(1);
+    let json = after_tenant.and_then(|rest| rest.get(size_of::<ItemHash>() + size_of::<u64>()..));
+    Ok(Some(serde_json::from_slice(json.unwrap_or_default())?))
 }
-
-impl Read for Run {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let bytes = (self.left.end - self.left.start).min(into.len() as u64) as usize;
-        self.file
-            .read_exact_at(&mut into[..bytes], self.left.start)?;
-        self.left.start += bytes as u64;
-        Ok(bytes)
-    }
-}
-
-type Source = Box<dyn Iterator<Item = io::Result<Row>> + Send>;
 
 /// The ids of a void, each once.
 pub(crate) struct Claims {
-    sources: Vec<Source>,
-    /// The next row of each source, with the source's index.
-    heads: BinaryHeap<Reverse<(Row, usize)>>,
+    records: Sorted,
+    next: Option<Row<String>>,
     numbered: bool,
 }
 
 impl Claims {
-    fn advance(&mut self, source: usize) -> io::Result<()> {
-        let next = self.sources[source].next().transpose()?;
-        self.heads.extend(next.map(|row| Reverse((row, source))));
-        Ok(())
-    }
-
     /// The tenant of the next id; `None` at the end.
     pub(super) fn next_tenant(&self) -> Option<&str> {
-        self.heads.peek().map(|Reverse((row, _))| &*row.tenant)
+        self.next.as_ref().map(|row| &*row.tenant)
     }
 
     pub(super) fn next_claim(&mut self) -> io::Result<Option<Claim>> {
         let mut found: Option<Claim> = None;
-        while let Some(Reverse((row, source))) = self.heads.pop() {
-            self.advance(source)?;
-            let is_last = (self.heads.peek()).is_none_or(|Reverse((next, _))| {
-                next.hash != row.hash || next.tenant != row.tenant
-            });
+        while let Some(row) = self.next.take() {
+            self.next = next_row(&mut self.records)?;
+            let is_last = (self.next.as_ref())
+                .is_none_or(|next| next.id != row.id || next.tenant != row.tenant);
             let claim = found.get_or_insert_with(|| Claim {
                 tenant: row.tenant,
                 id: row.id,
@@ -200,12 +147,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_id_comes_once_with_all_its_rows_wherever_the_runs_end(
-            input in prop::collection::vec((0_u8..3, 0_u8..9, 0_i64..4, any::<bool>()), 0..60),
+        fn each_id_comes_once_with_all_its_rows(
+            input in prop::collection::vec((0_u8..3, 0_u8..9, 0_i64..4), 0..60),
         ) {
             let mut rows = Rows::default();
             let mut expected = BTreeMap::<_, (Vec<_>, BTreeSet<_>)>::new();
-            for (row, (tenant, id, ms, ends_run)) in (0..).zip(input) {
+            for (row, (tenant, id, ms)) in (0..).zip(input) {
                 let (tenant, id) = (format!("t\"{tenant}"), id.to_string());
                 let shown = Shown { time: ShownTime::At(ms), ..Shown::default() };
                 let place = Place { row, ..Place::default() };
@@ -213,9 +160,6 @@ mod tests {
                 let of_id = expected.entry((tenant, ItemHash::of_id(&id))).or_default();
                 of_id.0.push(row);
                 of_id.1.insert(shown);
-                if ends_run {
-                    rows.write_run().expect("written");
-                }
             }
             let (mut claims, mut found) = (rows.into_claims(true).expect("read"), Vec::new());
             while let Some(claim) = claims.next_claim().expect("read") {

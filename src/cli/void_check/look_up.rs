@@ -4,12 +4,12 @@
 
 use std::io;
 
-use headcount_client::{ClientError, ItemToVoid, PublicClient};
+use headcount_client::{ClientError, ItemToVoid};
+use headcount_model::PostKind;
+use headcount_service_client::ServiceClient;
 
 use super::claims::{Claim, Claims};
 use super::verdict::{self, Fault, Verdict};
-use crate::cli::client::retry::{RetryArgs, retried};
-use crate::cli::client::target::Target;
 
 /// The service's limits for the ids of one look-up.
 const BATCH_ITEMS_MAX: usize = 10_000;
@@ -23,13 +23,10 @@ const TIME_BYTES: usize = 11;
 /// How the ids of one void are looked up.
 #[derive(Clone, Copy)]
 pub(crate) struct LookUp<'a> {
-    pub client: &'a PublicClient,
-    pub target: Target,
+    pub service: &'a ServiceClient,
+    pub target: PostKind,
     /// Whether `--revision` names a revision above 0.
     pub of_correction: bool,
-    pub retry: RetryArgs,
-    /// Reports a retry.
-    pub tell: &'a dyn Fn(&str),
 }
 
 impl LookUp<'_> {
@@ -56,11 +53,13 @@ impl LookUp<'_> {
     pub(super) async fn verdicts(self, batch: &[Claim]) -> Result<Vec<Verdict>, ClientError> {
         let (mut verdicts, mut size) = (Vec::new(), batch.len());
         while let Some(part) = batch[verdicts.len()..].chunks(size).next() {
-            let attempt = async || match self.ask(part).await {
-                Err(error) if part.len() > 1 && is_too_large(&error) => Ok(None),
-                asked => asked.map(Some),
+            let attempt = || async {
+                match self.ask(part).await {
+                    Err(error) if part.len() > 1 && is_too_large(&error) => Ok(None),
+                    asked => asked.map(Some),
+                }
             };
-            match retried(self.retry, self.tell, attempt).await? {
+            match self.service.retried(attempt).await? {
                 Some(found) => verdicts.extend(found),
                 None => size = part.len() / 2,
             }
@@ -72,7 +71,8 @@ impl LookUp<'_> {
         if self.target.is_of_readings() {
             let ids = Vec::from_iter(claims.iter().map(|claim| claim.id.as_str()));
             let found = self
-                .client
+                .service
+                .api
                 .look_up_readings_to_void(&claims[0].tenant, &ids);
             let each = claims.iter().zip(found.await?);
             let verdict = |(claim, found)| verdict::of_reading(claim, &found, self.of_correction);
@@ -83,7 +83,7 @@ impl LookUp<'_> {
             id: &claim.id,
             times: verdict::shown_events(claim),
         }));
-        let found = self.client.look_up_items_to_void(&items).await?;
+        let found = self.service.api.look_up_items_to_void(&items).await?;
         let each = claims.iter().zip(found);
         Ok(each
             .map(|(claim, found)| verdict::of_item(claim, found))
@@ -93,9 +93,9 @@ impl LookUp<'_> {
     /// Explains an unknown id that the service has as the other kind.
     pub(super) async fn explain_unknown(self, claim: &Claim) -> Fault {
         let (target, fault) = if self.target.is_of_readings() {
-            (Target::Voids, Fault::IsItem)
+            (PostKind::Voids, Fault::IsItem)
         } else {
-            (Target::ReadingVoids, Fault::IsReading)
+            (PostKind::ReadingVoids, Fault::IsReading)
         };
         match (Self { target, ..self })
             .ask(std::slice::from_ref(claim))

@@ -30,7 +30,7 @@ const METERS_MAX: usize = 1_000;
 
 /// Why a void was refused.
 #[derive(Debug, Error)]
-pub enum CheckError {
+pub(crate) enum CheckError {
     /// The service did not say what it has.
     #[error(
         "nothing was voided, because the ids could not be looked up: {0}{remedy}. --unchecked \
@@ -194,8 +194,9 @@ pub(crate) async fn check(
 /// service checks the scope before the body, so a post without ids is enough.
 pub(crate) async fn check_scope(look_up: LookUp<'_>) -> Result<(), CheckError> {
     match look_up
-        .target
-        .post(look_up.client, Bytes::new(), false)
+        .service
+        .api
+        .post(look_up.target, Bytes::new(), false)
         .await
     {
         Err(FailedPost {

@@ -11,17 +11,16 @@ use std::time::Duration;
 
 use super::backup::serve_backups;
 use super::cluster::{amqp_options, connect};
-use super::data_dir::key_markers::signs_of_keys;
-use super::data_dir::origins::is_restored;
-use super::data_dir::partition_dirs::{part_dirs, partitioning_of};
-use super::data_dir::replica_dirs::own_replicas;
-use super::data_dir::stored_scheme;
-use super::data_dir::stores::refuse_file;
 use super::lifecycle::{Lifecycle, end};
 use super::reload::scheme_watch::Changes;
 use super::{CLOSE_TIMEOUT, Listening, NodeError};
-use crate::config::{AllCounterArgs, CounterArgs, DivisionArgs, Reload};
+use crate::config::{CounterArgs, DivisionArgs, Reload};
 use headcount_cluster::partitions::partitions;
+use headcount_data_dir::key_markers::signs_of_keys;
+use headcount_data_dir::origins::is_restored;
+use headcount_data_dir::partition_dirs::{part_dirs, partitioning_of, refuse_file};
+use headcount_data_dir::replica_dirs::own_replicas;
+use headcount_data_dir::stored_scheme;
 use headcount_http::{self as http, AccessLimits, BodyLimits, CounterApp};
 use headcount_log_amqp::AmqpOptions;
 use headcount_model::Partitioning;
@@ -39,22 +38,11 @@ const INTERNAL_BODIES: BodyLimits = BodyLimits {
 ///
 /// # Errors
 /// The counter can't start, or stopped because of a failure.
-pub async fn counter(
+pub(crate) async fn counter(
     config: CounterArgs,
     reload: Reload,
     listening: impl FnOnce(Listening),
 ) -> Result<(), NodeError> {
-    let settings = AllCounterArgs::around(config).map_err(super::without_defaults)?;
-    counter_with(settings, reload, listening).await
-}
-
-/// Like [`counter()`], which leaves the further settings at their defaults.
-pub(crate) async fn counter_with(
-    settings: AllCounterArgs,
-    reload: Reload,
-    listening: impl FnOnce(Listening),
-) -> Result<(), NodeError> {
-    let AllCounterArgs { exported: config } = settings;
     let (name, data_dir) = (&config.name.name, &config.store.dir.data_dir);
     refuse_file(data_dir, "--data-dir")?;
     let known = known(&config)?;

@@ -8,21 +8,21 @@ use std::sync::Arc;
 
 use tokio::sync::{oneshot, watch};
 
-use crate::config::{CounterArgs, DataDirArgs, StoreArgs};
+use crate::config::CounterArgs;
 use crate::node::NodeError;
 use crate::node::cluster::announcement;
-use crate::node::data_dir::origins::{is_restored, is_unclaimed, keep_changes, settle_replica};
-use crate::node::data_dir::replica_dirs::check_items;
-use crate::node::data_dir::stores::{
-    RunningCounter, copy_files, is_data_dir, open_store, run_counter,
-};
+use crate::node::running_counter::{RunningCounter, copy_files, run_counter};
 use crate::node::system::{barrier_epochs, new_life};
-use headcount_cluster::partitions::{Arrivals, Arriving, OwnReplica, Tenure};
+use headcount_cluster::partitions::{Arrivals, Arriving, OwnReplica, ReplicaState};
 use headcount_cluster::{Connect, CounterNode, CounterSettings, Unadmitted};
 use headcount_counter::{CounterControl, CounterError, Handover};
+use headcount_data_dir::origins::{is_restored, is_unclaimed, keep_changes, settle_replica};
+use headcount_data_dir::partition_dirs::is_data_dir;
+use headcount_data_dir::replica_dirs::check_items;
+use headcount_data_dir::stores::open_store;
 use headcount_http::BackupStore;
 use headcount_log_amqp::{AmqpOptions, Announcement, Presence, Role};
-use headcount_model::{Origin, Partitioning};
+use headcount_replication::Origin;
 use headcount_rpc::{Peer, Replica as _};
 use headcount_runtime::clock::now_ms;
 use headcount_store::data_dir::ExpectedOwner;
@@ -148,7 +148,7 @@ pub(crate) fn open_own_store(
     stores: usize,
 ) -> Result<DiskStore, NodeError> {
     let adopt = adopts(config, own) || is_unclaimed(&own.dir);
-    if own.tenure == Tenure::Former && adopt {
+    if own.state == ReplicaState::Former && adopt {
         return Err(NodeError::Setting {
             key: "data-dir",
             detail: format!(
@@ -163,16 +163,9 @@ pub(crate) fn open_own_store(
         cluster: None,
         counter: own.name.to_string(),
         adopt: adopt && has_history,
-        partitioning: Partitioning::SINGLE,
         now_ms: now_ms(),
     };
-    let store = StoreArgs {
-        dir: DataDirArgs {
-            data_dir: own.dir.clone(),
-        },
-        memory_mb: config.store.memory_mb / stores,
-    };
-    let (store, _) = open_store(&store, &owner)?;
+    let (store, _) = open_store(&own.dir, config.store.memory_mb / stores, &owner)?;
     if let Some(partition) = own.part.partition() {
         check_items(&store, partition, own.part.partitioning())?;
     }

@@ -16,14 +16,14 @@ use super::replica::{Replica, Surroundings, adopts, open_own_store};
 use crate::config::{CounterArgs, DivisionArgs};
 use crate::node::NodeError;
 use crate::node::backup::plan_of;
-use crate::node::data_dir::partition_dirs::is_used;
-use crate::node::data_dir::replica_dirs::own_replicas;
-use crate::node::data_dir::{consistency, origins, stored_scheme};
 use crate::node::reload::scheme_watch::Changes;
 use headcount_cluster::partitions::{
-    Arrivals, ClusterPart, FormerReplica, OwnReplica, Parts, Retirements, Tenure, partitions,
+    Arrivals, ClusterPart, FormerReplica, OwnReplica, Parts, ReplicaState, Retirements, partitions,
 };
 use headcount_counter::CounterError;
+use headcount_data_dir::partition_dirs::is_used;
+use headcount_data_dir::replica_dirs::own_replicas;
+use headcount_data_dir::{consistency, origins, stored_scheme};
 use headcount_http::{BackupStores, ServedCounters};
 use headcount_store::disk::DiskStore;
 
@@ -48,7 +48,9 @@ pub(crate) struct Replicas<'c> {
 
 /// The number of stores of these replicas, which share the memory.
 pub(crate) fn stores_of(own: &[OwnReplica<'_>]) -> usize {
-    own.iter().filter(|own| own.tenure != Tenure::Ended).count()
+    own.iter()
+        .filter(|own| own.state != ReplicaState::Ended)
+        .count()
 }
 
 impl<'c> Replicas<'c> {
@@ -92,9 +94,11 @@ impl<'c> Replicas<'c> {
         // fail to start.
         let mut opened = Vec::new();
         for own in own {
-            let store = match own.tenure {
-                Tenure::Ended => None,
-                Tenure::Present | Tenure::Former => Some(open_own_store(config, &own, stores)?),
+            let store = match own.state {
+                ReplicaState::Ended => None,
+                ReplicaState::Present | ReplicaState::Former => {
+                    Some(open_own_store(config, &own, stores)?)
+                }
             };
             opened.push((own, store));
         }
@@ -122,7 +126,10 @@ impl<'c> Replicas<'c> {
     fn keep_division(&self, parts: &Parts) -> Result<(), NodeError> {
         let division = parts.first().and_then(ClusterPart::division);
         division.map_or(Ok(()), |division| {
-            stored_scheme::write(&self.config.store.dir.data_dir, division)
+            Ok(stored_scheme::write(
+                &self.config.store.dir.data_dir,
+                division,
+            )?)
         })
     }
 
@@ -135,9 +142,11 @@ impl<'c> Replicas<'c> {
     }
 
     fn keep(&mut self, replica: Replica, own: &OwnReplica<'_>) {
-        match own.tenure {
-            Tenure::Present => self.present.push(replica),
-            Tenure::Former | Tenure::Ended => self.former.begin(self.as_former(own), replica),
+        match own.state {
+            ReplicaState::Present => self.present.push(replica),
+            ReplicaState::Former | ReplicaState::Ended => {
+                self.former.begin(self.as_former(own), replica)
+            }
         }
     }
 
@@ -216,9 +225,9 @@ impl<'c> Replicas<'c> {
         let (stores, mut new) = (stores_of(&own), Vec::new());
         for own in own {
             let is_own = |replica: &Replica| replica.counter.name() == own.name.as_str();
-            match (own.tenure, self.present.iter().position(is_own)) {
-                (Tenure::Present, None) => new.push(own),
-                (Tenure::Former, Some(at)) => {
+            match (own.state, self.present.iter().position(is_own)) {
+                (ReplicaState::Present, None) => new.push(own),
+                (ReplicaState::Former, Some(at)) => {
                     let replica = self.present.remove(at);
                     self.keep(replica, &own);
                 }

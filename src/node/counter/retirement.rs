@@ -16,7 +16,7 @@ use headcount_auth::ClusterSecret;
 use headcount_cluster::partitions::{RetiringReplica, ended_dir, partitions, remove_departed};
 use headcount_counter::NotHandedOver;
 use headcount_log_amqp::{AmqpOptions, Nodes, OperatorError};
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 
 impl RetiringReplica for Replica {
     type Data = PathBuf;
@@ -71,7 +71,7 @@ fn failed_at(dir: &Path, error: &io::Error) -> NodeError {
 ///
 /// # Errors
 /// The broker can't be reached, or an operation fails.
-pub async fn remove_gone(
+pub(crate) async fn remove_gone(
     (broker, secret): (&BrokerArgs, Option<ClusterSecret>),
     division: &DivisionArgs,
     counter: &CounterName,

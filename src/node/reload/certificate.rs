@@ -3,7 +3,6 @@
 //! Invariant: an unusable certificate is reported, and the current certificate stays in use. The
 //! reported expiry describes the certificate in use, not the files.
 
-use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -96,7 +95,7 @@ async fn follow(
     mut applied: Pair,
     certificate: Certificate,
     mut told: Option<Expiry>,
-) -> Infallible {
+) -> ! {
     let mut ticks = tokio::time::interval(LOOK_INTERVAL);
     let (mut failed, mut told_above) = (None, None);
     loop {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::config::DivisionArgs;
-use headcount_model::CounterHistory;
+use headcount_replication::CounterHistory;
 
 /// Interval at which the file is read.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -3,12 +3,12 @@
 //! Invariant: a remotely reachable service requires keys, unless the operator opts out. A missing
 //! or invalid file never turns authentication off.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use crate::config::ApiArgs;
 use crate::node::NodeError;
 use headcount_keys::{AccessKey, KeyFile, Keys, Revision};
+use headcount_model::shell_word;
 use headcount_net::SocketAddress;
 use headcount_runtime::supervisor::{Supervisor, Task};
 
@@ -32,7 +32,7 @@ pub(crate) fn open_keys(
         let applied = file.revision().ok();
         let present = file.read().map_err(|error| fault(error.to_string()))?;
         if config.keys.keys_file.is_some() && present.is_none() {
-            let path = file.path().display();
+            let path = shell_word(&file.path().to_string_lossy());
             return Err(fault(format!(
                 "{path} is missing; headcount key add --keys-file {path} makes it"
             )));
@@ -61,7 +61,7 @@ pub(crate) fn open_keys(
 }
 
 /// Reloads the file whenever its revision differs from `applied`. Failed reads are retried.
-async fn follow(file: KeyFile, keys: Keys, mut applied: Option<Option<Revision>>) -> Infallible {
+async fn follow(file: KeyFile, keys: Keys, mut applied: Option<Option<Revision>>) -> ! {
     let mut ticks = tokio::time::interval(LOOK_INTERVAL);
     let mut failed = None;
     loop {

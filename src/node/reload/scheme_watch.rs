@@ -13,7 +13,7 @@ use crate::config::DivisionArgs;
 use crate::node::NodeError;
 use headcount_cluster::partitions::SchemeWatch;
 use headcount_log_amqp::{AmqpOptions, Heard};
-use headcount_model::Division;
+use headcount_replication::Division;
 
 /// How long a starting node waits for other coordinators, which may know a later change. Slightly
 /// longer than the announcement interval.

@@ -95,6 +95,7 @@ mod tests {
     #[test]
     fn a_coordinator_that_starts_counts_what_others_acknowledged_before() {
         let mut ledger = Ledger::new(2);
+        ledger.has_older_coordinators = true;
         ledger.posts(0, "t", &["a"]);
         ledger.start(1, 1);
         ledger.posts(0, "t", &["b"]);
@@ -106,6 +107,7 @@ mod tests {
     #[test]
     fn an_exact_count_holds_what_its_coordinator_acknowledged_before() {
         let mut ledger = Ledger::new(2);
+        ledger.has_older_coordinators = true;
         let begun = ledger.begin(read(count_of("t")));
         ledger.posts(0, "t", &["a", "b", "a"]);
         // The items were acknowledged after the read began.
@@ -113,7 +115,7 @@ mod tests {
         assert_eq!(ledger.reads(count_of("t"), count(1)), too_few(1, 2));
         let begun = ledger.begin(read(count_of("t")));
         assert_eq!(ledger.judge(&begun, &inexact(count(1))), Ok(false));
-        // Only a strong read must include what another coordinator acknowledged.
+        // Only a strong read must include what an older coordinator acknowledged.
         let other = read(count_of("t")).at(1, 1);
         assert_eq!(ledger.reads_as(other.clone(), count(0)), Ok(false));
         let strong = other.consistency(Consistency::Strong);
@@ -121,8 +123,18 @@ mod tests {
     }
 
     #[test]
+    fn a_default_read_holds_what_any_coordinator_acknowledged_before() {
+        let mut ledger = Ledger::new(2);
+        ledger.posts(0, "t", &["a", "b"]);
+        let other = read(count_of("t")).at(1, 1);
+        assert_eq!(ledger.reads_as(other.clone(), count(1)), too_few(1, 2));
+        assert_eq!(ledger.reads_as(other, count(2)), Ok(false));
+    }
+
+    #[test]
     fn a_token_makes_another_coordinator_count_its_items_once() {
         let mut ledger = Ledger::new(2);
+        ledger.has_older_coordinators = true;
         let token = ledger.posts(0, "t", &["a", "b", "b"]);
         ledger.posts(1, "t", &["b", "c"]);
         let other = read(count_of("t")).at(1, 1);
@@ -148,6 +160,7 @@ mod tests {
     #[test]
     fn exact_counts_never_fall_within_an_incarnation() {
         let mut ledger = Ledger::new(2);
+        ledger.has_older_coordinators = true;
         ledger.posts(0, "t", &["a"]);
         ledger.attempts("t", &["b", "c"]);
         let late = ledger.begin(read(count_of("t")));

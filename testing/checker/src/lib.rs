@@ -184,6 +184,9 @@ pub struct Begun {
 pub struct Ledger {
     pub deletions: Deletions,
     pub readings: Readings,
+    /// Whether a coordinator may run release 0.10, whose default reads need not include what other
+    /// coordinators have acknowledged.
+    pub has_older_coordinators: bool,
     books: BTreeMap<String, Book>,
     coordinators: usize,
     tokens: VecDeque<Token>,
@@ -198,6 +201,7 @@ impl Ledger {
         Self {
             deletions: Deletions::default(),
             readings: Readings::default(),
+            has_older_coordinators: false,
             books: BTreeMap::new(),
             coordinators,
             tokens: VecDeque::new(),
@@ -317,7 +321,7 @@ impl Ledger {
     }
 
     /// Call this before a read is sent.
-    pub fn begin(&mut self, read: Read) -> Begun {
+    pub fn begin(&mut self, mut read: Read) -> Begun {
         self.reads += 1;
         let number = self.reads;
         self.tell(Event::Begun {
@@ -325,6 +329,11 @@ impl Ledger {
             read: Cow::Borrowed(&read),
         });
         self.enter(&read);
+        let asked = read.consistency;
+        // An exact answer to a default read must include as much as that to a strong read.
+        if asked == Consistency::Session && !self.has_older_coordinators {
+            read.consistency = Consistency::Strong;
+        }
         let floors = match &read.what {
             What::Counts(tenants) => counts::floors(self, &read, tenants),
             What::Page(page) => pages::floors(self, &read, page),
@@ -340,7 +349,10 @@ impl Ledger {
         };
         Begun {
             declared: self.deletions.required(&read),
-            read,
+            read: Read {
+                consistency: asked,
+                ..read
+            },
             number,
             floors,
             certain,

@@ -159,6 +159,7 @@ mod tests {
     #[test]
     fn a_tenant_with_acknowledged_items_is_not_left_out() {
         let mut ledger = three();
+        ledger.has_older_coordinators = true;
         let cases = [
             (page("", 3, None), shows(&[ALL[0], ALL[2]], None)),
             (page("", 2, None), shows(&[ALL[0], ALL[2]], Some("c"))),
@@ -204,6 +205,7 @@ mod tests {
     #[test]
     fn a_listing_must_include_the_tenants_of_its_token() {
         let mut ledger = Ledger::new(2);
+        ledger.has_older_coordinators = true;
         let token = ledger.posts(0, "a", &["1", "2"]);
         let other = read(page("", 1, None)).at(1, 1);
         let after = other.clone().after(&token);

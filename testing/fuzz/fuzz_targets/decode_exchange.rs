@@ -3,15 +3,15 @@
 
 #![cfg_attr(not(test), no_main)]
 
-use headcount_model::{Growth, MeterAnswer, PartitionCounts};
+use headcount_model::{Growth, MeterAnswer};
 use headcount_rpc::messages::{
     BackupDone, BackupRequest, CountsAnswers, CountsGroup, ForwardedSpend, GroupedQuery, LossPlan,
     LossReceipt, LossRequest, Message, NodeCountsGroup, Outcome, ReadGroup, Request, SecretFile,
     SpendAnswer,
 };
 use headcount_rpc::{
-    Answer, Contains, ContainsQuery, CountsQuery, ListQuery, Listing, MeterQuery, Scanned, Status,
-    UsageQuery,
+    Answer, Contains, ContainsQuery, Counts, CountsQuery, ListQuery, Listing, MeterQuery, Scanned,
+    Status, UsageQuery,
 };
 
 #[cfg(not(test))]
@@ -29,7 +29,7 @@ pub(crate) fn run(bytes: &[u8]) {
     check::<Answer<Scanned>>(bytes);
     check::<ReadGroup>(bytes);
     check::<GroupedQuery<'_, CountsQuery>>(bytes);
-    check::<Outcome<Vec<PartitionCounts>>>(bytes);
+    check::<Outcome<Counts>>(bytes);
     check::<GroupedQuery<'_, ListQuery>>(bytes);
     check::<Outcome<Listing>>(bytes);
     check::<GroupedQuery<'_, MeterQuery>>(bytes);

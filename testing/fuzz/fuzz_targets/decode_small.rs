@@ -1,6 +1,6 @@
 //! Decodes arbitrary bytes as tokens, announcements, identities of data directories, names,
-//! backups, generations and signatures: decoding never panics, and a decoded value is unchanged
-//! after it is encoded and decoded again.
+//! backups, generations, entries of the spends' journal and signatures: decoding never panics, and
+//! a decoded value is unchanged after it is encoded and decoded again.
 //!
 //! The first byte selects the kind of the rest. A kind with a checksum is also tried with the
 //! checksum corrected.
@@ -9,8 +9,11 @@
 
 use data_encoding::BASE64URL_NOPAD;
 use headcount_auth::{Asker, ClusterSecret, RequestHead, SCHEME, Verifier};
-use headcount_log_amqp::fuzzing::{announcement_again, division_again, generation_again};
-use headcount_model::{CounterName, TenantName, Token, check_item_id};
+use headcount_log_amqp::fuzzing::{
+    announcement_again, division_again, generation_again, journal_entry_again,
+};
+use headcount_model::{TenantName, check_item_id};
+use headcount_replication::{CounterName, Token};
 use headcount_store::data_dir::Identity;
 use headcount_store::disk::BackupCheck;
 use headcount_store::disk::fuzzing::backup_index_again;
@@ -50,6 +53,9 @@ pub(crate) fn run(input: &[u8]) {
             for bytes in [bytes, &summed] {
                 if let Some(again) = generation_again(bytes) {
                     assert_eq!(again, bytes, "two forms of one generation");
+                }
+                if let Some(again) = journal_entry_again(bytes) {
+                    assert_eq!(again, bytes, "two forms of one entry");
                 }
             }
         }

@@ -3,7 +3,8 @@
 
 #![cfg_attr(not(test), no_main)]
 
-use headcount_parse::{Format, Invalid, parse};
+use headcount_model::PostKind;
+use headcount_parse::{BodySpec, Encoding, Format, Invalid, parse};
 
 /// Maximum number of items in a body; small, so that inputs reach the limit.
 const ITEMS_MAX: usize = 100;
@@ -16,14 +17,15 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
 
 pub(crate) fn run(body: &[u8]) {
     for format in [Format::Json, Format::Ndjson] {
-        let whole = parse(format, body, ITEMS_MAX, Invalid::RefusesAll);
+        let spec = BodySpec::new(PostKind::Items, Encoding::Plain(format), ITEMS_MAX);
+        let whole = parse(&spec, body, 0, Invalid::RefusesAll.into());
         let mut left = FAULTS_BYTES;
         let mut take = |bytes: usize| {
             let rest = left.checked_sub(bytes);
             left = rest.unwrap_or(left);
             rest.is_some()
         };
-        let partly = parse(format, body, ITEMS_MAX, Invalid::IsLeftOut(&mut take));
+        let partly = parse(&spec, body, 0, Invalid::IsLeftOut(&mut take).into());
         if whole.is_ok() {
             assert_eq!(whole, partly, "all are valid");
         }

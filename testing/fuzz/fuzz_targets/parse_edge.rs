@@ -85,6 +85,7 @@ fn times(bytes: &[u8]) {
             column: "at".to_owned(),
             zone: None,
             format,
+            suffix: None,
         };
         let options = Options {
             time: Some(time),
@@ -102,7 +103,7 @@ fn items(bytes: &[u8], options: &Options, mut events_left: usize) -> Vec<[String
         bytes: Box::new(bytes),
         file: None,
     };
-    let _ = headcount_import::read(input, options, &mut |event| {
+    let _ = headcount_import::read(input, None, &[], options, &mut |event| {
         if let Event::Item { id, tenant, .. } = event {
             items.push([id, tenant].map(str::to_owned));
         }

@@ -5,10 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use headcount_model::{GroupName, item_count};
+use headcount_model::{GroupName, PostKind, item_count};
 use headcount_parse::{
-    Dated, Format, Invalid, Items, Layout, ParseError, Timing, parse, parse_binary, parse_dated,
-    parse_named,
+    BodySpec, Encoding, FieldNames, Format, Invalid, Items, ParseError, parse, parse_binary,
 };
 
 /// Maximum number of events in a body; small, so that inputs reach the limit.
@@ -16,6 +15,7 @@ const ITEMS_MAX: usize = 100;
 
 /// The present Unix time.
 const NOW: i64 = 1_750_000_000;
+const NOW_MS: u64 = 1_000 * NOW as u64;
 
 /// The times that events may have: from 1980 until a day ahead.
 const TIMES: std::ops::RangeInclusive<i64> = 315_532_800..=NOW + 24 * 60 * 60;
@@ -46,30 +46,33 @@ fn elements(items: &Items) -> usize {
 libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
 
 pub(crate) fn run(body: &[u8]) {
-    let read = |dated| check(|invalid| parse_dated(dated, NOW, body, ITEMS_MAX, invalid));
-    let layout = Layout {
+    let read = |spec: BodySpec| check(|invalid| parse(&spec, body, NOW_MS, invalid.into()));
+    let events = |encoding| BodySpec::new(PostKind::Events, encoding, ITEMS_MAX);
+    let names = Box::new(FieldNames {
         id_field: Some("data.id".to_owned()),
         time_field: Some("time".to_owned()),
-        ..Layout::default()
-    };
+        ..FieldNames::default()
+    });
     for format in [Format::Json, Format::Ndjson] {
-        let items = parse(format, body, ITEMS_MAX, Invalid::IsLeftOut(&mut |_| true));
+        let plain = Encoding::Plain(format);
+        let mut spec = BodySpec::new(PostKind::Items, plain, ITEMS_MAX);
+        let items = parse(&spec, body, 0, Invalid::IsLeftOut(&mut |_| true).into());
         let expected = items.ok().as_ref().map(elements);
-        assert_eq!(read(Dated::Items(format)), expected);
-        assert_eq!(read(Dated::Events(format)), expected);
-        let named = (&layout, Timing::Own(NOW));
-        let read_named =
-            |invalid: Invalid<'_>| parse_named(named, format, body, ITEMS_MAX, invalid.into());
-        assert_eq!(check(read_named), expected);
+        spec.dates_items = true;
+        assert_eq!(read(spec), expected);
+        assert_eq!(read(events(plain)), expected);
+        let mut named = events(plain);
+        named.names = Some(names.clone());
+        assert_eq!(read(named), expected);
         if format == Format::Json {
-            let cloud_events = read(Dated::CloudEvent).or(read(Dated::CloudEventBatch));
-            assert_eq!(cloud_events, expected);
+            let one = read(events(Encoding::CloudEvent));
+            assert_eq!(one.or(read(events(Encoding::CloudEventBatch))), expected);
         }
     }
     let headers = body.split(|byte| *byte == b'\n').filter_map(|line| {
         let (name, value) = line.split_at(line.iter().position(|byte| *byte == b':')?);
         Some((std::str::from_utf8(name).ok()?, &value[1..]))
     });
-    let binary = check(|invalid| parse_binary(&mut headers.clone(), NOW, invalid));
+    let binary = check(|invalid| parse_binary(&mut headers.clone(), NOW_MS, invalid.into()));
     assert_eq!(binary, Some(1));
 }

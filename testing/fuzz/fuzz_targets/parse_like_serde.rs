@@ -5,13 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use headcount_model::{ItemHash, TenantName, check_item_id};
-use headcount_parse::{ParseError, parse_json};
+use headcount_model::{ItemHash, PostKind, TenantName, check_item_id};
+use headcount_parse::{BodySpec, Encoding, Format, Invalid, Items, ParseError, parse};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
 /// Maximum number of items in a body.
 const ITEMS_MAX: usize = 100;
+
+fn parse_json(body: &[u8]) -> Result<Items, ParseError> {
+    let spec = BodySpec::new(PostKind::Items, Encoding::Plain(Format::Json), ITEMS_MAX);
+    parse(&spec, body, 0, Invalid::RefusesAll.into())
+}
 
 /// The text of a string or an integer. A `Value` would round a long integer.
 fn text(value: &RawValue) -> Option<String> {
@@ -45,7 +50,7 @@ fn expected(body: &[u8]) -> Option<Vec<(String, ItemHash)>> {
 }
 
 fn parsed(body: &[u8]) -> Option<Vec<(String, ItemHash)>> {
-    let items = parse_json(body, ITEMS_MAX).ok()?;
+    let items = parse_json(body).ok()?;
     let of_group = |group: &headcount_model::TenantItems| {
         let name = group.tenant.as_str().to_owned();
         let hashes = group.hashes.iter();
@@ -83,7 +88,7 @@ pub(crate) fn run(body: &[u8]) {
     let Ok(once) = serde_json::to_vec(&value) else {
         return;
     };
-    match parse_json(&once, ITEMS_MAX) {
+    match parse_json(&once) {
         // An item with the amounts of a reading is refused.
         Err(ParseError::Invalid(errors))
             if errors

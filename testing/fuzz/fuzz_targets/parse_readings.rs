@@ -3,10 +3,10 @@
 
 #![cfg_attr(not(test), no_main)]
 
-use headcount_model::{Decimal, EntryKey, GroupName, Order, PageEnd, Version, item_count};
-use headcount_parse::{
-    Dated, Format, Invalid, Layout, Mapping, ReadingRules, parse_readings, structured,
+use headcount_model::{
+    Decimal, EntryKey, GroupName, Order, PageEnd, PostKind, Version, item_count,
 };
+use headcount_parse::{BodySpec, Encoding, Format, Invalid, Mapping, parse, structured};
 
 /// Maximum number of readings in a body; small, so that inputs reach the limit.
 const ITEMS_MAX: usize = 100;
@@ -14,15 +14,12 @@ const ITEMS_MAX: usize = 100;
 #[cfg(not(test))]
 libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
 
-fn check(mapping: &Mapping, dated: Dated, body: &[u8]) {
-    let layout = &Layout::default();
-    let rules = ReadingRules {
-        layout,
-        mapping,
-        now_ms: 1_750_000_000_000,
+fn check(mapping: &Mapping, encoding: Encoding, body: &[u8]) {
+    let spec = BodySpec {
+        mapping: Some(Box::new(mapping.clone())),
+        ..BodySpec::new(PostKind::Readings, encoding, ITEMS_MAX)
     };
-    let parse =
-        |invalid: Invalid<'_>| parse_readings(rules, dated, body, ITEMS_MAX, invalid.into());
+    let parse = |invalid: Invalid<'_>| parse(&spec, body, 1_750_000_000_000, invalid.into());
     let (whole, partly) = (
         parse(Invalid::RefusesAll),
         parse(Invalid::IsLeftOut(&mut |_| true)),
@@ -44,13 +41,13 @@ pub(crate) fn run(body: &[u8]) {
         revision_field: None,
     };
     for format in [Format::Json, Format::Ndjson] {
-        check(&Mapping::default(), Dated::Events(format), body);
-        check(&mapping, Dated::Events(format), body);
+        check(&Mapping::default(), Encoding::Plain(format), body);
+        check(&mapping, Encoding::Plain(format), body);
     }
-    check(&mapping, Dated::CloudEvent, body);
-    check(&mapping, Dated::CloudEventBatch, body);
-    if let Ok(event) = structured(&[("ce-id".to_owned(), b"1".to_vec())], body) {
-        check(&mapping, Dated::CloudEvent, event.as_bytes());
+    check(&mapping, Encoding::CloudEvent, body);
+    check(&mapping, Encoding::CloudEventBatch, body);
+    if let Ok(event) = structured(&mut [("ce-id", &b"1"[..])].into_iter(), body) {
+        check(&mapping, Encoding::CloudEvent, event.as_bytes());
     }
     let text = String::from_utf8_lossy(body);
     if let Ok(value) = Decimal::value(&text) {

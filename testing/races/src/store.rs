@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_model::{
-    Decimal, GroupName, ItemHash, LimitMeasure, MeterQuestion, Partition, Partitioning, Scope,
-    TenantItems, TenantName, TotalsOf, Version,
+    Decimal, GroupName, ItemHash, LimitMeasure, MeterQuestion, Scope, TenantItems, TenantName,
+    TotalsOf, Version,
 };
 use headcount_store::disk::sim_disk::SimDisk;
 use headcount_store::disk::{DiskOptions, DiskReader, DiskStore};
-use headcount_store::{Store, StoreReader, StoreShape};
+use headcount_store::{Store, StoreReader};
 use shuttle::thread::{self, JoinHandle};
 
 /// Memtables of 16 keys, and filters so small that a new one folds the others.
@@ -23,9 +23,6 @@ const OPTIONS: DiskOptions = DiskOptions {
     journal_ahead_bytes: 1_024,
     space_check_interval: Duration::from_millis(1),
     live_epochs_max: 2,
-};
-const SHAPE: StoreShape = StoreShape {
-    partitioning: Partitioning::SINGLE,
 };
 /// Every commit adds an item to each.
 const TENANTS: [&str; 2] = ["a", "b"];
@@ -43,7 +40,7 @@ fn item(number: u64) -> ItemHash {
 /// Opens the store. Its flushes and compactions are threads of the schedule.
 fn open(disk: &SimDisk) -> (DiskStore, Vec<JoinHandle<()>>) {
     let mut threads = Vec::new();
-    let store = disk.open_with_threads(SHAPE, OPTIONS, |work| threads.push(thread::spawn(work)));
+    let store = disk.open_with_threads(OPTIONS, |work| threads.push(thread::spawn(work)));
     (store.expect("the store opens"), threads)
 }
 
@@ -52,7 +49,7 @@ fn write(store: &mut DiskStore) {
     let tenants = tenants();
     for number in 0..COMMITS {
         for tenant in &tenants {
-            let added = store.insert(Partition(0), tenant, &[item(number)]);
+            let added = store.insert(tenant, &[item(number)]);
             assert_eq!(added.expect("inserted"), 1, "item {number} was there");
         }
         store.commit().expect("committed");
@@ -69,11 +66,7 @@ fn look_up(reader: &DiskReader) {
     let look_ups: Vec<_> = look_ups.collect();
     drop(committed);
     let counts = counts.finish().expect("read");
-    assert_eq!(
-        counts,
-        vec![[count].into(); 2],
-        "half of a commit is visible"
-    );
+    assert_eq!(counts, [count; 2], "half of a commit is visible");
     for (number, look_up) in (0..).zip(look_ups) {
         let is_in = look_up.finish().expect("read");
         assert_eq!(is_in, number < count, "item {number} of {count}");
@@ -144,7 +137,11 @@ fn read_totals(reader: &DiskReader) -> u64 {
     let periods = [[count / 2, count + 2], [0, (1 + count / 4) << 32]];
     let scope = |period| Arc::new(Scope::new("m".into(), LimitMeasure::Sum, period, [].into()));
     let question = TotalsOf::new(tenant, periods.map(scope).into(), [].into());
-    let pending = reader.meters(&committed, &MeterQuestion::Totals(question.into()));
+    let pending = reader.meters(
+        &committed,
+        &MeterQuestion::Totals(question.into()),
+        Arc::new(|| false),
+    );
     drop(committed);
     let answer = pending.finish().and_then(|scan| scan.finish());
     let totals = answer.expect("read").totals;
@@ -168,7 +165,7 @@ pub fn totals_beside_a_writer() {
         let version = Version::new((0, number), &mut [("m", 1.into())], &mut [("d", "x")]);
         let group = GroupName::of_reading(tenant.tenant(), &version.expect("valid"), None);
         for group in [group.ids(), group] {
-            let added = store.insert(Partition(0), &group, &[item(number)]);
+            let added = store.insert(&group, &[item(number)]);
             added.expect("inserted");
         }
         store.commit().expect("committed");

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use headcount_model::{BatchId, Epoch, Partition};
+use headcount_replication::{BatchId, Epoch};
 use parking_lot::RwLock;
 use shuttle::future::block_on;
 use shuttle::thread;
@@ -16,7 +16,6 @@ const BATCHES: u64 = 4;
 
 fn id(sequence: u64) -> BatchId {
     BatchId {
-        partition: Partition(0),
         epoch: Epoch(1),
         sequence,
     }

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, RwLock, watch};
 
 use crate::link::{Network, Remote};
 use crate::machine::{Machine, RunningCounter};
-use crate::moves::{Tenure, follow_settings};
+use crate::moves::{Retirement, follow_settings};
 use crate::plan::Plan;
 use crate::spends::{Forwarder, Quotas, coordinator_url};
 use crate::steps::{Published, Witnessed};
@@ -30,7 +30,7 @@ use headcount_coordinator::{
 };
 use headcount_http::{App, BodyLimits, HttpLimits, Routes};
 use headcount_log_amqp::{AmqpOptions, Announcement, QueueType, Role};
-use headcount_model::{BarrierEpochs, CounterName, Entropy, Epoch};
+use headcount_replication::{BarrierEpochs, CounterName, Entropy, Epoch};
 use headcount_rpc::Peer;
 use headcount_runtime::supervisor::{Supervisor, Task};
 
@@ -119,7 +119,7 @@ pub(crate) struct SimCluster {
     /// The counters that were removed.
     pub removed: Mutex<BTreeSet<String>>,
     /// The replaced counters, which stay in the settings permanently.
-    pub former: Mutex<BTreeMap<String, Tenure>>,
+    pub former: Mutex<BTreeMap<String, Retirement>>,
     /// The present settings.
     pub settings: watch::Sender<Parts>,
     /// The settings last reloaded by running coordinators.

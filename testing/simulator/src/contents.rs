@@ -73,7 +73,6 @@ impl SimCluster {
         let allowed = horizon_at(sent.acknowledged_s)..=horizon_at(sent.attempted_s);
         allowed
             .contains(&horizon)
-            .then_some(())
             .ok_or_else(|| format!("it has {horizon:?} after {sent:?}"))
     }
 

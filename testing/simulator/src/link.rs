@@ -18,9 +18,10 @@ use crate::machine::RunningCounter;
 use crate::world::World;
 use headcount_counter::LocalCounter;
 use headcount_counter::snapshot::SnapshotEncoder;
+use headcount_model::Growth;
 use headcount_rpc::{
-    Answering, Answers, ERASURE_TIMEOUT, ErasureReply, ErasureRequest, MeterQuery, Peer, Query,
-    QueryError, ReadRequirement, Replica, SnapshotStream, Status,
+    Answering, Answers, ERASURE_TIMEOUT, ErasureReply, ErasureRequest, Peer, Query, QueryError,
+    ReadRequirement, Replica, SnapshotStream, Status,
 };
 use headcount_store::StoreReader;
 use headcount_store::disk::DiskReader;
@@ -151,8 +152,9 @@ impl Replica for Remote {
         self.call(ERASURE_TIMEOUT, answer).boxed()
     }
 
-    fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
-        Some(self)
+    fn growth(&self) -> BoxFuture<'_, Result<Growth, QueryError>> {
+        let answer = async |target: &RunningCounter| target.counter.growth().await;
+        self.call(Duration::ZERO, answer).boxed()
     }
 }
 

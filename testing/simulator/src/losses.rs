@@ -14,7 +14,8 @@ use crate::hardship::restart;
 use crate::machine::Death;
 use headcount_coordinator::{Consistency, ReadOptions};
 use headcount_log::wire;
-use headcount_model::{Batch, BatchId, Epoch, ItemHash, Partition, TenantItems, TenantName};
+use headcount_model::{ItemHash, TenantItems, TenantName};
+use headcount_replication::{Batch, BatchId, Epoch};
 use headcount_rpc::CountsQuery;
 use headcount_store::StoreReader;
 
@@ -66,10 +67,10 @@ pub(crate) fn has_batches_of(
     let Ok(theirs) = other.store.committed().position().whole() else {
         return false;
     };
-    let theirs = theirs.filtered(|(_, epoch), _| Some(epoch) != lost);
+    let theirs = theirs.filtered(|epoch, _| Some(epoch) != lost);
     cluster.running(name).is_some_and(|running| {
         let ours = running.store.committed().position().whole();
-        ours.is_ok_and(|ours| ours.covers(&theirs.requirement(), Partition(0)))
+        ours.is_ok_and(|ours| ours.covers(&theirs.requirement()))
     })
 }
 
@@ -100,11 +101,7 @@ async fn show_batch(
             hashes: [ItemHash::of_id(id)].into(),
         }
     };
-    let id = BatchId {
-        partition: Partition(0),
-        epoch,
-        sequence: 1,
-    };
+    let id = BatchId { epoch, sequence: 1 };
     let bytes = wire::encode(&Batch::new(id, 0, vec![items]));
     let uri = format!("amqp://stray:x@{BROKER}/").parse().ok()?;
     let connection = Connection::connect_uri(uri, ConnectionProperties::default())
@@ -125,12 +122,7 @@ async fn show_batch(
 
 /// Sends a strong read to a coordinator. Returns whether its answer is exact, if there is one.
 pub(crate) async fn read_strong(cluster: &SimCluster, coordinator: usize) -> Option<bool> {
-    let strong = ReadOptions {
-        consistency: Consistency::Strong,
-        after: None,
-        also_after: Vec::new(),
-        timeout: SHOWN_MAX,
-    };
+    let strong = ReadOptions::new(Consistency::Strong, SHOWN_MAX);
     let (node, nobody) = (cluster.coordinator(coordinator)?, CountsQuery(Arc::new([])));
     let read = node.run(node.coordinator.read(&nobody, &strong)).await;
     read.ok().map(|read| read.exact)

@@ -3,7 +3,6 @@
 //! Invariant: a process that was killed changes nothing any more, neither on its disk nor at the
 //! broker.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,17 +12,17 @@ use tokio::task::AbortHandle;
 
 use crate::cluster::SimCluster;
 use crate::contents::check_counts;
-use crate::moves::{Tenure, retire};
+use crate::moves::{Retirement, retire};
 use crate::steps::{CoveredItems, Doubt};
 use crate::world::{Life, World};
 use headcount_cluster::{CounterNode, CounterSettings};
 use headcount_counter::{Backups, Handover, LocalCounter};
 use headcount_log_amqp::{Announcement, Presence, Role};
-use headcount_model::{CounterName, Epoch, Partitioning, Restored};
+use headcount_replication::{CounterName, Epoch, Restored};
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 use headcount_store::disk::sim_disk::{Fault, SimDisk};
 use headcount_store::disk::{DiskOptions, DiskReader, DiskStore};
-use headcount_store::{Store, StoreReader, StoreShape};
+use headcount_store::{Store, StoreReader};
 
 /// Memtables of 56 keys, and few live epochs, so that a run has flushes, compactions and cold
 /// epochs.
@@ -34,9 +33,6 @@ pub(crate) const DISK: DiskOptions = DiskOptions {
     journal_ahead_bytes: 1 << 10,
     space_check_interval: Duration::from_millis(500),
     live_epochs_max: 2,
-};
-pub(crate) const SHAPE: StoreShape = StoreShape {
-    partitioning: Partitioning::SINGLE,
 };
 /// The longest pause between two steps of a store's background work, in milliseconds.
 const STEP_MS: u64 = 200;
@@ -101,8 +97,8 @@ pub(crate) struct Machine {
 impl SimCluster {
     /// Starts a counter's process, unless the counter is running or has been removed.
     pub(crate) fn start_counter(self: &Arc<Self>, name: &str) {
-        let tenure = self.former.lock().get(name).copied();
-        if tenure == Some(Tenure::Removed) {
+        let stage = self.former.lock().get(name).copied();
+        if stage == Some(Retirement::Removed) {
             return;
         }
         let (disk, client) = {
@@ -115,8 +111,8 @@ impl SimCluster {
             machine.is_faulty = false;
             (machine.disk.clone(), format!("{name}-{}", machine.starts))
         };
-        let running = match tenure {
-            Some(Tenure::Ended) => None,
+        let running = match stage {
+            Some(Retirement::Ended) => None,
             _ => match self.run_counter(name, &disk, client.clone()) {
                 None => return,
                 running => running,
@@ -142,7 +138,7 @@ impl SimCluster {
     /// Opens a counter's store and checks its counts. Only a store with a flipped bit may fail.
     fn open_store(&self, name: &str, disk: &SimDisk) -> Option<DiskStore> {
         disk.repair();
-        let store = disk.open(SHAPE, DISK);
+        let store = disk.open(DISK);
         let store = store.map_err(|error| error.to_string()).and_then(|store| {
             check_counts(&store.reader())?;
             Ok(store)
@@ -390,7 +386,7 @@ impl SimCluster {
 }
 
 /// Does a store's background work, a step at a time.
-async fn step_for_ever(world: Arc<World>, store: DiskReader) -> Infallible {
+async fn step_for_ever(world: Arc<World>, store: DiskReader) -> ! {
     loop {
         world.pause(STEP_MS).await;
         store.step();

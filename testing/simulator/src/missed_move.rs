@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::SimCluster;
 use crate::hardship::NOTICED_MAX;
 use crate::machine::Death;
-use crate::moves::{Tenure, announce_move, begin_move};
+use crate::moves::{Retirement, announce_move, begin_move};
 use headcount_store::disk::sim_disk::Fault;
 
 /// After this time, a counter considers a silent coordinator dead.
@@ -62,7 +62,7 @@ pub(crate) async fn miss_move(
     (0..coordinators).for_each(|coordinator| cluster.start_coordinator(coordinator));
     cluster.start_counter(&next);
     sleep(WATCHED).await;
-    if cluster.former.lock().get(name) != Some(&Tenure::Former) && !cluster.has_all(&next) {
+    if cluster.former.lock().get(name) != Some(&Retirement::Former) && !cluster.has_all(&next) {
         world.violated(format_args!("{name} has left batches in its queue"));
     }
     cluster.repair_disk(name);

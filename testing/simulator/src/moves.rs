@@ -3,7 +3,6 @@
 //! Invariant: a replaced counter retires when the product's own code decides to, and no other node
 //! relies on that counter.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::slice;
 use std::sync::Arc;
@@ -26,7 +25,7 @@ use headcount_cluster::partitions::{
 };
 use headcount_counter::NotHandedOver;
 use headcount_log_amqp::{AmqpOptions, HeardNode, Nodes, Rename, Role};
-use headcount_model::{CounterName, Holders, is_senior_replica, is_younger_replica};
+use headcount_replication::{CounterName, Holders, is_senior_replica, is_younger_replica};
 use headcount_runtime::supervisor::{Ended, Task};
 use headcount_store::StoreReader;
 use headcount_store::disk::sim_disk::Fault;
@@ -40,7 +39,7 @@ const LIVES_FOR: Duration = Duration::from_secs(10);
 
 /// The retirement stage of a replaced counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Tenure {
+pub(crate) enum Retirement {
     /// Still running, because other counters may need its data.
     Former,
     /// Stopped permanently. The queue may remain.
@@ -114,7 +113,7 @@ impl SimCluster {
         let former = self.former.lock().clone();
         let leaving = former
             .iter()
-            .filter(|(_, tenure)| **tenure != Tenure::Removed);
+            .filter(|(_, stage)| **stage != Retirement::Removed);
         let named = self.names();
         let all = named.iter().chain(leaving.map(|(other, _)| other));
         is_senior_replica(name, all, named.len()) || !named.iter().any(is_older)
@@ -190,7 +189,7 @@ pub(crate) fn begin_move(cluster: &SimCluster, name: &str, counter: &str) -> Str
     cluster
         .former
         .lock()
-        .insert(name.to_owned(), Tenure::Former);
+        .insert(name.to_owned(), Retirement::Former);
     cluster.add_counter(&next);
     next
 }
@@ -226,7 +225,7 @@ pub(crate) async fn follow_settings(
     parts: Parts,
     reloaded: watch::Receiver<Parts>,
     amqp: AmqpOptions,
-) -> Infallible {
+) -> ! {
     let changes = stream::unfold(reloaded, |mut reloaded| async {
         reloaded.changed().await.ok()?;
         let parts = reloaded.borrow_and_update().clone();
@@ -242,7 +241,7 @@ pub(crate) async fn retire(
     name: CounterName,
     running: Option<RunningCounter>,
     amqp: AmqpOptions,
-) -> Option<Infallible> {
+) -> Option<!> {
     let mut settings = cluster.settings.subscribe();
     let has_moved = |parts: &Parts| parts[0].former().contains(&name);
     let parts = settings.wait_for(has_moved).await.ok()?.clone();
@@ -253,7 +252,7 @@ pub(crate) async fn retire(
     let mut own = parts[0]
         .replicas_of(&name, dir, |path| path == found)
         .into_iter();
-    let own = own.find(|own| own.tenure != partitions::Tenure::Present)?;
+    let own = own.find(|own| own.state != partitions::ReplicaState::Present)?;
     let former = FormerReplica::new(&own, amqp, settings);
     let (mut retirements, disk) = (Retirements::default(), Disk { cluster, name });
     match running {
@@ -279,7 +278,7 @@ struct Retiring {
 
 impl RetiringReplica for Retiring {
     type Data = Disk;
-    type Error = Infallible;
+    type Error = !;
 
     fn nodes(&self) -> Nodes {
         self.running.presence.nodes().borrow().as_ref().clone()
@@ -300,18 +299,18 @@ impl RetiringReplica for Retiring {
         checked.boxed()
     }
 
-    async fn end(self) -> Result<Disk, Infallible> {
+    async fn end(self) -> Result<Disk, !> {
         let Self { running, disk } = self;
         drop(running);
         let (cluster, name) = (&disk.cluster, disk.name.to_string());
         cluster.stop_replica(&name);
         cluster.world.pause(DIRECTORY_MS).await;
         cluster.world.tell(format_args!("{name} has ended"));
-        cluster.former.lock().insert(name, Tenure::Ended);
+        cluster.former.lock().insert(name, Retirement::Ended);
         Ok(disk)
     }
 
-    async fn delete(Disk { cluster, name }: Disk) -> Result<(), Infallible> {
+    async fn delete(Disk { cluster, name }: Disk) -> Result<(), !> {
         cluster
             .world
             .tell(format_args!("{name} has no queue any more"));
@@ -321,7 +320,7 @@ impl RetiringReplica for Retiring {
         cluster
             .former
             .lock()
-            .insert(name.to_string(), Tenure::Removed);
+            .insert(name.to_string(), Retirement::Removed);
         let machine = cluster.counters.lock().remove(name.as_str());
         if let Some(process) = machine.and_then(|machine| machine.process) {
             process.retirement.abort();

@@ -12,9 +12,9 @@ use crate::cluster::SimCluster;
 use crate::contents::{acknowledged, lookup};
 use crate::hardship::NOTICED_MAX;
 use crate::machine::Death;
-use crate::moves::Tenure;
+use crate::moves::Retirement;
 use headcount_log_amqp::remove_counter;
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 use headcount_runtime::supervisor::Supervisor;
 
 /// How long counters may heal by themselves.
@@ -90,7 +90,7 @@ async fn accept(cluster: &SimCluster, coordinator: usize) -> bool {
     }
     // A retired counter may stay silent: the others had all its data when it retired.
     let former = cluster.former.lock().clone();
-    let has_ended = |name: &String| former.get(name) == Some(&Tenure::Ended);
+    let has_ended = |name: &String| former.get(name) == Some(&Retirement::Ended);
     if !plan.silent.iter().all(has_ended) || !plan.not_yet.is_empty() {
         // A counter that does not answer may have what the others lack.
         return false;
@@ -177,7 +177,7 @@ async fn delete_queues(cluster: &SimCluster, name: &str) {
     while Instant::now() < deadline {
         let supervisor = Supervisor::default();
         let amqp = cluster.amqp("operator", &supervisor, Vec::new());
-        let removed = remove_counter(amqp, &counter).await;
+        let removed = remove_counter(amqp, &counter, &|_| None).await;
         let is_removed = removed.is_ok();
         cluster
             .world

@@ -161,7 +161,11 @@ impl Plan {
 
     /// The same faults, with two or three coordinators that compete for the spend lock. Spends
     /// replace most other requests.
-    pub(crate) fn with_spends(self) -> Self {
+    pub(crate) fn with_spends(mut self) -> Self {
+        // Duels need several broker nodes, and any four seeds in a row must have some.
+        if !self.seed.is_multiple_of(4) {
+            (self.broker_nodes, self.queue_type) = (2, QueueType::Quorum);
+        }
         Self {
             has_spends: true,
             coordinators: self.coordinators + 1,

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use crate::cluster::SimCluster;
 use crate::hardship::BROKEN_MS;
 use crate::losses::{has_batches_of, may_lose_disk};
-use crate::machine::{DISK, Death, SHAPE};
+use crate::machine::{DISK, Death};
 use crate::missed_move::until;
 use headcount_cluster::partitions::{Arrivals, Arriving};
 use headcount_log_amqp::{AmqpOptions, Announcement};
-use headcount_model::{CounterName, Epoch, Origin, Partition, Partitioning, Restored, Service};
+use headcount_model::{Partition, Partitioning};
+use headcount_replication::{CounterName, Epoch, Origin, Restored, Service};
 use headcount_store::disk::DiskReader;
 use headcount_store::disk::sim_disk::SimDisk;
 use headcount_store::{Store, StoreError, StoreReader};
@@ -46,7 +47,7 @@ pub(crate) async fn restore_backup(cluster: &Arc<SimCluster>, name: &str) {
 /// A disk with the keys and the position of a store, and without its generation.
 fn restored_from(source: &DiskReader) -> Result<SimDisk, StoreError> {
     let (disk, snapshot) = (SimDisk::default(), source.snapshot()?);
-    let mut store = disk.open(SHAPE, DISK)?;
+    let mut store = disk.open(DISK)?;
     store.begin_ingest()?;
     for group in snapshot.items.chain(snapshot.readings) {
         let group = group?;

@@ -14,7 +14,7 @@ use crate::broker_faults::{self, Host};
 use crate::clients;
 use crate::cluster::{BROKER, RunningCoordinator, SimCluster};
 use crate::hardship::{heal, inject_faults};
-use crate::moves::Tenure;
+use crate::moves::Retirement;
 use crate::plan::Plan;
 use crate::scenarios::Scenario;
 use crate::usage;
@@ -244,7 +244,7 @@ pub(crate) async fn settle(cluster: &SimCluster, is_well: impl AsyncFn() -> Resu
 
 async fn is_settled(cluster: &SimCluster, coordinators: usize) -> Result<(), String> {
     let mut former = cluster.former.lock().clone();
-    former.retain(|_, tenure| *tenure != Tenure::Removed);
+    former.retain(|_, stage| *stage != Retirement::Removed);
     if !former.is_empty() {
         return Err(format!("{former:?} have not ended"));
     }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::SimCluster;
 use crate::machine::Death;
-use crate::moves::{self, Tenure};
+use crate::moves::{self, Retirement};
 use crate::run::HEALING_MAX;
 use crate::{losses, missed_move, operator, surroundings};
 use headcount_model::TenantName;
@@ -35,6 +35,8 @@ pub(crate) enum Scenario {
     TwoLostDisks,
     /// 8: every queue loses the same batches
     HoleInAllQueues,
+    /// 39: every queue loses the last batches of coordinators that then crash
+    LastBatchesArePurged,
     /// 19: the only counter loses its queue before its first start, and its disk after it
     QueueLostBeforeStart,
     /// 20: a counter that lost its queue consumes before the others start for the first time
@@ -49,7 +51,7 @@ pub(crate) enum Scenario {
     JoinsAtLoneNode,
     /// 36: the only counter loses its marker `started` and its disk before its first renewal
     UnmarkedBeforeRenewal,
-    /// 37: the history arrives after the other counters have begun empty, and its counter crashes
+    /// 37: the history arrives after the other counters have started empty, and its counter crashes
     HistoryComesLate,
     /// 28: a counter with a full disk is replaced, and stays until it has read its queue
     FullCounterStays,
@@ -116,6 +118,7 @@ impl Scenario {
                 // Later batches show the hole.
                 sleep(STEP).await;
             }
+            Self::LastBatchesArePurged => scene.purge_last_batches(&all).await,
             Self::QueueLostBeforeStart => {
                 scene.without_coordinators(&all, &all).await;
                 scene.kill(&all, Death::Disk).await;
@@ -176,6 +179,18 @@ impl Scene<'_> {
             surroundings::delete_queue(self.cluster, name);
         }
         self.start(started).await;
+        self.start_coordinators().await;
+    }
+
+    /// Purges a backlog that no later batch of the same coordinators follows.
+    async fn purge_last_batches(&self, all: &[String]) {
+        self.start(all).await;
+        self.kill(all, Death::Process).await;
+        self.kill_coordinators();
+        sleep(STEP).await;
+        for name in all {
+            surroundings::purge_queue(self.cluster, name);
+        }
         self.start_coordinators().await;
     }
 
@@ -263,8 +278,6 @@ impl Scene<'_> {
         cluster.broker.start();
         cluster.witnessed.lock().consumers.clear();
         cluster.witnessed.lock().adopters.insert(first[0].clone());
-        // No node can know of the old items until their counter has connected.
-        world.set_lenient(true);
         self.start_coordinators().await;
         self.start(others).await;
         let marker = format!("headcount.started.{}", first[0]);
@@ -273,9 +286,7 @@ impl Scene<'_> {
             world.pause(1 << world.below(13)).await;
             cluster.kill_counter(&first[0], Death::Process);
         }
-        sleep(STEP).await;
-        world.set_lenient(false);
-        sleep(4 * STEP).await;
+        sleep(5 * STEP).await;
     }
 
     /// Replaces the first counter, whose disk fills after the replacement has caught up but before
@@ -295,7 +306,7 @@ impl Scene<'_> {
         }
         moves::announce_move(cluster);
         sleep(WATCHED + 2 * STEP).await;
-        if cluster.former.lock().get(name) != Some(&Tenure::Former) {
+        if cluster.former.lock().get(name) != Some(&Retirement::Former) {
             let why = "a full counter left batches in its queue";
             cluster.world.violated(why);
         }

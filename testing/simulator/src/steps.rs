@@ -15,10 +15,8 @@ use crate::cluster::SimCluster;
 use crate::machine::RunningCounter;
 use crate::spends;
 use headcount_log::wire;
-use headcount_model::{
-    AcceptanceEffect, Batch, Epoch, GroupName, ItemHash, LossId, Measure, Partition, Requirement,
-    Usage,
-};
+use headcount_model::{GroupName, ItemHash, Measure, Usage};
+use headcount_replication::{AcceptanceEffect, Batch, Epoch, LossId, Requirement};
 use headcount_rpc::{
     Answer, Contains, ContainsQuery, CountsQuery, Listing, Query, Replica, Scanned, UsageQuery,
 };
@@ -29,7 +27,7 @@ const LOSSES_MAX: u64 = 1_000;
 
 /// The batches that were ever published. Clones of a coordinator publish several with one id.
 #[derive(Default)]
-pub(crate) struct Published(Mutex<HashMap<(Partition, Epoch), Batches>>);
+pub(crate) struct Published(Mutex<HashMap<Epoch, Batches>>);
 
 type Batches = Vec<Arc<Batch>>;
 
@@ -82,14 +80,13 @@ impl CoveredItems {
             .zip(value.downcast_ref::<<CountsQuery as Query>::Value>());
         let counts = counts
             .into_iter()
-            .flat_map(|(query, counts)| query.0.iter().zip(counts));
+            .flat_map(|(query, counts)| query.0.iter().zip(&counts.0));
         let page = value
             .downcast_ref::<Listing>()
             .into_iter()
             .flat_map(|page| &page.tenants);
-        let mut all = counts.chain(page.map(|(tenant, counts)| (tenant, counts)));
-        all.find_map(|(tenant, counts)| {
-            let shown = counts.iter().sum::<u64>();
+        let mut all = counts.chain(page.map(|(tenant, count)| (tenant, count)));
+        all.find_map(|(tenant, &shown)| {
             let covered = self.items.get(tenant.as_str()).map_or(0, HashSet::len) as u64;
             (shown > covered)
                 .then(|| format!("an answer counts {shown} items of {tenant} and covers {covered}"))
@@ -141,7 +138,7 @@ impl Published {
     fn note(&self, batch: Batch) {
         let id = batch.id();
         let mut all = self.0.lock();
-        let of_epoch = all.entry((id.partition, id.epoch)).or_default();
+        let of_epoch = all.entry(id.epoch).or_default();
         of_epoch.push(Arc::new(batch));
     }
 
@@ -151,8 +148,8 @@ impl Published {
             *known = CoveredItems::default();
         }
         let (all, added) = (self.0.lock(), covered.minus(&known.batches));
-        for (partition, epoch, sequences) in added.iter() {
-            let batches = all.get(&(partition, epoch)).into_iter().flatten();
+        for (epoch, sequences) in added.iter() {
+            let batches = all.get(&epoch).into_iter().flatten();
             let batches = batches.filter(|batch| sequences.contains(batch.id().sequence));
             for items in batches.flat_map(|batch| batch.tenants()) {
                 // An event or a void also stores its id.
@@ -226,7 +223,8 @@ impl SimCluster {
                     Ok(())
                 }
             }
-            Step::Acknowledges(message) => {
+            // A generation queue has only copies of sentinels.
+            Step::Acknowledges { queue, message } if queue.starts_with("headcount.items.") => {
                 let batch = wire::decode(message).ok();
                 let Some(batch) = batch.filter(|batch| !batch.is_barrier()) else {
                     return Ok(());
@@ -234,7 +232,7 @@ impl SimCluster {
                 self.witnessed.lock().consumers.insert(name);
                 let id = batch.id();
                 // A failing disk cannot be checked.
-                let Ok(applied) = committed.position().get((id.partition, id.epoch)) else {
+                let Ok(applied) = committed.position().get(id.epoch) else {
                     return Ok(());
                 };
                 if applied.is_some_and(|applied| applied.sequences.contains(id.sequence)) {
@@ -310,9 +308,9 @@ impl SimCluster {
         let Ok(position) = target.store.committed().position().whole() else {
             return;
         };
-        for (partition, epoch, part) in position.iter() {
-            if covered.get(partition, epoch).is_none() {
-                covered.add_all(partition, epoch, &part.sequences);
+        for (epoch, part) in position.iter() {
+            if covered.get(epoch).is_none() {
+                covered.add_all(epoch, &part.sequences);
             }
         }
         let mut known = target.covered.lock();

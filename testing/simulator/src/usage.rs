@@ -12,7 +12,7 @@ use headcount_checker::{
     self as checker, Consistency, Flags, ORIGIN_S, QUARTER_S, Read, Shown, What,
 };
 use headcount_model::{
-    GroupKind, ItemHash, Measure, Period, Quarter, Shape, TenantItems, TenantName,
+    GroupKind, ItemHash, Measure, Period, Quarter, TenantItems, TenantName, UsageKind,
 };
 use headcount_store::disk::DiskReader;
 use headcount_store::usage::UsageOf;
@@ -125,7 +125,7 @@ fn scan(store: &DiskReader, usage: &checker::Usage) -> Result<Shown, StoreError>
             checker::Measure::Distinct => Measure::Distinct,
             checker::Measure::New => Measure::New,
         },
-        shape: Shape::Plain,
+        shape: UsageKind::Plain,
     };
     let reading = store.usage(&store.committed(), &asked);
     let found = reading.finish()?.finish()?.remove(0);

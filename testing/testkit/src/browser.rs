@@ -2,11 +2,10 @@
 //!
 //! Invariant: a scenario that fails, or says something else than expected, fails the test.
 
-use std::env::current_exe;
 use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use crate::reaper;
+use crate::{process, reaper};
 
 /// The scenarios.
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/browser.py");
@@ -23,10 +22,7 @@ pub struct Browser {
 impl Browser {
     /// Starts a scenario. Its first argument is the URL of a node.
     pub fn start(scenario: &str, args: &[&str]) -> Self {
-        let program = current_exe().expect("this program");
-        // The program is in `debug/deps`.
-        let builds = program.ancestors().nth(3).expect("a directory of builds");
-        let python = builds.join(PYTHON);
+        let python = process::builds().join(PYTHON);
         assert!(
             python.exists(),
             "{} does not exist; cargo xtask test --install --only browser installs it",

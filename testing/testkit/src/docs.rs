@@ -22,10 +22,11 @@ pub fn commands(heading: &str) -> Vec<String> {
 pub fn blocks(heading: &str, language: &str) -> Vec<String> {
     let pages = [
         "docs/cluster/proxies.md",
-        "docs/operating/secrets.md",
+        "docs/cluster/restoring.md",
+        "docs/operating/production.md",
+        "docs/operating/security.md",
         "docs/operating/backup.md",
         "docs/operating/repairs.md",
-        "docs/appendix/older-releases.md",
     ];
     let text = pages.map(page).concat().replace("\\\n", "");
     let mut lines = text.lines().skip_while(|line| *line != heading);

@@ -28,9 +28,7 @@ pub fn headcount() -> Command {
 
 #[track_caller]
 fn last_built() -> PathBuf {
-    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let program = root.join(target).join("debug/headcount");
+    let program = process::builds().join("debug/headcount");
     assert!(program.exists(), "no {program:?}: run cargo build first");
     program
 }
@@ -49,6 +47,7 @@ pub fn free_address() -> SocketAddr {
 /// A builder for clients. A TLS provider is installed, because the client requires one even if it
 /// is not used.
 pub fn client_builder() -> reqwest::ClientBuilder {
+    #[expect(deprecated, reason = "ring builds much faster than aws-lc-rs")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder().timeout(TEST_TIMEOUT)
 }

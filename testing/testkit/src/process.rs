@@ -17,6 +17,13 @@ use rustix::process::Signal;
 use crate::reaper;
 use crate::wait::{TEST_TIMEOUT, until_blocking};
 
+/// The directory of all builds.
+pub fn builds() -> PathBuf {
+    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    root.join(target)
+}
+
 /// The environment that gives a process the worker threads and glibc arenas of a host with 32
 /// cores. Tests of memory use it, because memory must not depend on the machine that runs them.
 pub const MANY_CORES: [(&str, &str); 2] =

@@ -236,7 +236,7 @@ impl Scene<'_> {
         let (vhost, node) = (&self.cluster.vhost, self.cluster.broker.node(0));
         wait::until("all members of the spend lock", async || {
             let voters = vhost.voters(node, SPEND_LOCK);
-            (voters == Ok(count)).then_some(()).ok_or(voters)
+            (voters == Ok(count)).ok_or(voters)
         })
         .await;
     }
@@ -387,7 +387,7 @@ impl Scene<'_> {
         let left = LOAD_FAILOVER_LIMIT.saturating_sub(since.elapsed());
         wait::until_within("exact strong reads of new posts", left, async || {
             let exact = self.load.exact_probes() - probes;
-            (exact >= FAILOVER_PROBES).then_some(()).ok_or(exact)
+            (exact >= FAILOVER_PROBES).ok_or(exact)
         })
         .await;
     }

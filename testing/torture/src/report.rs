@@ -105,14 +105,12 @@ fn spends(analysis: &Analysis) -> String {
     format!(
         "| spends | {} new, {} repeats, {} refused, {} with an unknown outcome |\n\
          | limits compared with the stored readings | {} |\n\
-         | limits exceeded by unknown outcomes | {} |\n\
          | **wrong spends** | {} |\n",
         figures.new,
         figures.repeats,
         figures.refused,
         figures.unknown,
         figures.verified,
-        figures.exceeded_by_unknown,
         analysis.wrong_spends,
     )
 }

@@ -82,7 +82,7 @@ pub(crate) fn run(args: &Args) -> PathBuf {
     let whole = AssertUnwindSafe(|| {
         runtime.block_on(async {
             let scene = Scene {
-                load: load(&cluster, &history, Duration::from_secs(1) / args.rate),
+                load: load(&cluster, &history, args),
                 spenders: None,
                 cluster: &mut cluster,
                 counters,
@@ -120,10 +120,12 @@ async fn start_all(cluster: &mut Cluster, clocks: Option<&Clocks>) {
     }
 }
 
-/// Starts the clients, whose ledger tells the history everything. `interval` is the time between
-/// two posts and between two reads, whether earlier ones are answered or not.
-fn load(cluster: &Cluster, history: &History, interval: Duration) -> Load {
+/// Starts the clients, whose ledger tells the history everything. Posts and reads arrive at the
+/// chosen rate, whether earlier ones are answered or not.
+fn load(cluster: &Cluster, history: &History, args: &Args) -> Load {
     let world = World::new(cluster.coordinators(), (0..COORDINATORS).collect());
+    world.ledger.lock().has_older_coordinators = args.upgrade_from.is_some();
+    let interval = Duration::from_secs(1) / args.rate;
     let listener = history.clone();
     let listener = Box::new(move |event: headcount_checker::history::Event<'_>| {
         listener.note(Entry::Client(event));
@@ -232,6 +234,7 @@ async fn torment_and_check(mut scene: Scene<'_>, start: &Start, args: &Args, his
             start_spending(&mut scene, args.rate, history).await;
         }
         nemesis::upgrade(&mut scene, history).await;
+        scene.load.note_upgraded();
     }
     // Not earlier: a node of an earlier release may have no such routes.
     scene.load.add_events();

@@ -19,7 +19,8 @@ use crate::process::Process;
 use crate::tcp_proxy::Forwarding;
 use crate::{amqp, ports, wait};
 use headcount_log::wire::encode;
-use headcount_model::{Batch, BatchId, Epoch, ItemHash, Partition, TenantItems, TenantName};
+use headcount_model::{ItemHash, TenantItems, TenantName};
+use headcount_replication::{Batch, BatchId, Epoch};
 use headcount_runtime::clock::now_ms;
 use headcount_testkit::certificate::Certificate;
 
@@ -264,7 +265,6 @@ fn publish_a_fork(cluster: &Cluster, counter: &str) {
     let mut client = client.expect("connected");
     for id in ["1", "2"] {
         let batch_id = BatchId {
-            partition: Partition(0),
             epoch: Epoch(7),
             sequence: 1,
         };

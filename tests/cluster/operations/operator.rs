@@ -143,8 +143,9 @@ async fn only_the_operator_can_discard_an_unreadable_batch() {
     for name in ["c1", "c2", "c3"] {
         stands_at_poison(&mut cluster, name).await;
     }
-    // All counters have what was acknowledged before, and reads that require no more are exact.
-    assert_eq!(cluster.exact_count(0, "asd", "").await, 10);
+    // The counters still answer, although no barrier passes.
+    let answer = cluster.get(0, "/items/asd/count?timeout_ms=500").await;
+    assert_eq!(answer.json["count"], 10, "{}", answer.text);
     let ready = cluster.get(0, "/readyz").await;
     assert_eq!(ready.status, 503, "{}", ready.text);
     cluster.post_surely(0, &items("asd", 10, 10)).await;

@@ -1,4 +1,4 @@
-//! The procedures of docs/operating/secrets.md and docs/operating/backup.md, done by their own
+//! The procedures of docs/operating/security.md and docs/cluster/restoring.md, done by their own
 //! commands while clients post.
 //!
 //! Invariant: nothing is lost or doubled, and clients see no other failures than the text tells.
@@ -56,7 +56,7 @@ fn go_on_once_asked(counter: &Member, backups: u64) {
     wait::until_blocking("a request for a backup", || {
         let log = counter.process.log();
         let requests = log.matches("backup requested").count() as u64;
-        (requests == backups).then_some(()).ok_or(log)
+        (requests == backups).ok_or(log)
     });
     counter.links.flow(Forwarding::Pass, Forwarding::Pass);
 }
@@ -69,7 +69,7 @@ pub(super) fn back_up_all(cluster: &mut Cluster, to: &str) -> String {
         ("/etc/headcount/secret", &secret),
         ("/backups/headcount", to),
     ];
-    docs::run(&docs::commands("## Back up")[0], &replaced).stdout
+    docs::run(&docs::commands("## Back up a cluster")[0], &replaced).stdout
 }
 
 pub(super) fn restore(cluster: &Cluster, from: &str, name: &str) {
@@ -149,9 +149,7 @@ async fn a_partitioned_cluster_is_backed_up_under_load_and_restored_after_total_
             .values()
             .filter_map(|replica| replica["items"].as_u64())
             .sum();
-        (held == 2 * (500 + restored))
-            .then_some(())
-            .ok_or(format!("{replicas:?}"))
+        (held == 2 * (500 + restored)).ok_or(format!("{replicas:?}"))
     })
     .await;
     cluster.accept_loss();
@@ -190,7 +188,7 @@ async fn a_cluster_is_backed_up_and_restored_from_nothing() {
     let (to, secret) = (backups.path().join("c1"), cluster.secret());
     let to = to.display().to_string();
     let url = cluster.counter("c1").process.url();
-    let [back_up] = &docs::commands("## Back up")[..] else {
+    let [back_up] = &docs::commands("## Back up a cluster")[..] else {
         panic!("another procedure");
     };
     let replaced = [
@@ -372,7 +370,7 @@ async fn change_secret_and_password(setup: Setup) {
             wait::until_blocking(&what, || {
                 let log = member.process.log();
                 let changes = log.matches("\"changed\":\"cluster-secret-file\"").count();
-                (changes == step).then_some(()).ok_or(log)
+                (changes == step).ok_or(log)
             });
         }
         load.flows().await;

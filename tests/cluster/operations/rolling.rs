@@ -120,7 +120,7 @@ impl Clients {
                 panic!("a request failed: {why:?}");
             }
             let answered = self.requests.load(Ordering::SeqCst);
-            (answered >= enough).then_some(()).ok_or(answered)
+            (answered >= enough).ok_or(answered)
         })
         .await;
     }

@@ -176,18 +176,22 @@ async fn drain_and_finish(cluster: &mut Cluster, new: &Vhost) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_move_to_another_broker_keeps_every_post() {
-    let mut cluster = start().await;
+    let mut cluster = Cluster::start(Setup::new().counters(&NAMES).coordinators(2).patient()).await;
     let new = cluster.broker.new_vhost();
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     for name in NAMES {
         cluster.counter(name).links.down();
     }
-    cluster.post_surely(0, &items("asd", 10, 10)).await;
-    move_to(&mut cluster, &new, &["coordinator-0"]);
+    cluster.post_surely(1, &items("asd", 10, 10)).await;
+    for number in 0..2 {
+        cluster.coordinator(number).process.terminate();
+    }
+    move_to(&mut cluster, &new, &["coordinator-0", "coordinator-1"]);
     for name in NAMES {
         cluster.counter(name).links.up();
     }
     drain_and_finish(&mut cluster, &new).await;
+    cluster.shows(1, "asd", 30, "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,4 @@
-//! The procedures of docs/operating/backup.md and docs/operating/repairs.md in a cluster in which
+//! The procedures of docs/cluster/restoring.md and docs/operating/repairs.md in a cluster in which
 //! no counter holds every partition.
 //!
 //! Invariant: after each, the bill is exact and `status` is content. A loss is accepted only where
@@ -49,7 +49,7 @@ impl Shares {
         assert_eq!(bill(&self.cluster.http, &self.url).await, expected);
         wait::until("a healthy status", async || {
             let ran = run(&["status", "--url", &self.url]);
-            ran.status.success().then_some(()).ok_or(ran.stdout)
+            ran.status.success().ok_or(ran.stdout)
         })
         .await;
     }
@@ -65,7 +65,7 @@ impl Shares {
                 .values()
                 .all(|replica| replica["state"] == "complete");
             let is_over = are_complete && ran.status.success();
-            is_over.then_some(()).ok_or(ran.stdout + &ran.stderr)
+            is_over.ok_or(ran.stdout + &ran.stderr)
         })
         .await;
     }

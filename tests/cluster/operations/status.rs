@@ -21,7 +21,7 @@ pub(crate) fn status_at(cluster: &mut Cluster, number: usize, parts: &[&str], is
         let told = run(&["status", "--url", &url]);
         let has = |part: &&str| told.stdout.contains(*part);
         let is_so = parts.iter().all(has) && told.status.success() == is_healthy;
-        is_so.then_some(()).ok_or(told.stdout)
+        is_so.ok_or(told.stdout)
     });
 }
 

@@ -4,7 +4,7 @@
 //! Invariant: only names of hosts, ports, paths and ids differ from the page.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -166,18 +166,19 @@ impl Site {
         let host = HOSTS[number];
         let state_dir = self.machines[number].disk.path().join("headcount");
         fs::create_dir(&state_dir).unwrap();
-        let commands = blocks(PAGE, "Start Headcount")[0]
-            .replace("$(hostname -s)", host)
-            .replace("0.0.0.0", host)
-            .replace("/var/lib/headcount", state_dir.to_str().unwrap());
-        let program = PathBuf::from(headcount().get_program());
-        let (bin, path) = (program.parent().unwrap(), std::env::var("PATH").unwrap());
-        for command in self.localize(&commands).lines() {
-            let mut shell = process::command("sh");
-            shell.args(["-c", &format!("exec {command}")]);
-            shell.env("PATH", format!("{}:{path}", bin.display()));
-            let role = command.split(' ').nth(1).unwrap();
-            let service = Process::start(&format!("{host}-{role}"), shell, &state_dir);
+        for unit in blocks(PAGE, "Start Headcount") {
+            let unit = unit
+                .replace("%l", host)
+                .replace("0.0.0.0", host)
+                .replace("/var/lib/headcount", state_dir.to_str().unwrap());
+            let unit = self.localize(&unit);
+            let start = "ExecStart=/usr/local/bin/headcount ";
+            let args = unit.lines().find_map(|line| line.strip_prefix(start));
+            // Like systemd, which runs no shell.
+            let args: Vec<&str> = args.expect(start).split_whitespace().collect();
+            let mut command = process::command(headcount().get_program());
+            command.args(&args);
+            let service = Process::start(&format!("{host}-{}", args[0]), command, &state_dir);
             self.machines[number].services.push(service);
         }
     }
@@ -216,7 +217,7 @@ impl Site {
         for queue in queues.chain([Cluster::SPEND_LOCK]) {
             wait::until_blocking(&format!("three members of {queue}"), || {
                 let voters = Vhost::named("headcount").voters(&self.machines[0].node, queue);
-                (voters == Ok(3)).then_some(()).ok_or(voters)
+                (voters == Ok(3)).ok_or(voters)
             });
         }
     }

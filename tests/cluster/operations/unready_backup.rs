@@ -77,7 +77,7 @@ async fn a_backup_waits_for_the_broker() {
     let says = |text: &str| {
         wait::until_blocking(text, || {
             let said = fs::read_to_string(&log).unwrap();
-            said.contains(text).then_some(()).ok_or(said)
+            said.contains(text).ok_or(said)
         });
     };
     says("no barrier passed");

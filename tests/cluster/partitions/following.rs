@@ -64,13 +64,13 @@ async fn nodes_without_settings_follow_their_cluster() {
             "{all:?}"
         );
         let is_told = all.contains(&"headcount.p0of2.replaced".to_owned());
-        is_told.then_some(()).ok_or(all)
+        is_told.ok_or(all)
     })
     .await;
     let follower = &mut cluster.coordinator(1).process;
     wait::until("a coordinator that waits", async || {
         let waits = follower.log().matches("waiting to learn").count() == 2;
-        waits.then_some(()).ok_or_else(|| follower.log_tail())
+        waits.ok_or_else(|| follower.log_tail())
     })
     .await;
     assert!(follower.terminate().success());

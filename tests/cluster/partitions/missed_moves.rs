@@ -41,7 +41,7 @@ async fn move_counters(cluster: &mut Cluster) -> &'static str {
     let process = &cluster.counter(new).process;
     wait::until("a complete successor", async || {
         let log = process.log();
-        log.contains("snapshot ingested").then_some(()).ok_or(log)
+        log.contains("snapshot ingested").ok_or(log)
     })
     .await;
     new
@@ -56,7 +56,7 @@ async fn others_hold(cluster: &mut Cluster, full: &str, all: u64) {
             .values()
             .filter_map(|replica| replica["items"].as_u64())
             .sum();
-        (held == all).then_some(()).ok_or(format!("{listed:?}"))
+        (held == all).ok_or(format!("{listed:?}"))
     })
     .await;
 }

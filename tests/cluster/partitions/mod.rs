@@ -81,7 +81,7 @@ async fn each_of_eight_counters_holds_a_quarter_of_64_partitions() {
     wait::until_within("all queues", 5 * wait::TEST_TIMEOUT, async || {
         let log = cluster.coordinator(0).process.log();
         let founded = log.matches("cluster bootstrapped").count();
-        (founded >= 64).then_some(()).ok_or(founded)
+        (founded >= 64).ok_or(founded)
     })
     .await;
     cluster.start_counters();
@@ -91,7 +91,7 @@ async fn each_of_eight_counters_holds_a_quarter_of_64_partitions() {
             .values()
             .filter(|replica| replica["state"] == "complete");
         let complete = complete.count();
-        (complete == 128).then_some(()).ok_or(complete.to_string())
+        (complete == 128).ok_or(complete.to_string())
     })
     .await;
     check_shares(cluster, 2_000_000).await;

@@ -184,7 +184,7 @@ async fn counters_join_and_leave_under_load() {
     // Coordinators forget a replica when its queue is deleted. Its directory goes after that.
     wait::until("a counter without replicas", async || {
         let left = directories(&member.data_dir);
-        left.is_empty().then_some(()).ok_or(left)
+        left.is_empty().ok_or(left)
     })
     .await;
     member.process.terminate();

@@ -189,7 +189,7 @@ async fn coordinators_follow_one_that_has_switched_and_list_dead_replicas() {
                     .is_some_and(|replica| replica["moving"] == "leaving")
             };
             let mut dead = before.iter().filter(|name| name.starts_with("c2-"));
-            dead.all(leaves).then_some(()).ok_or(format!("{listed:?}"))
+            dead.all(leaves).ok_or(format!("{listed:?}"))
         })
         .await;
     }

@@ -93,7 +93,7 @@ async fn a_disk_is_lost_during_a_change() {
         let mut listed = cluster.counters(0).await?;
         listed.retain(|_, replica| replica["state"] != "complete");
         let is_only = listed.keys().eq([&former]);
-        is_only.then_some(()).ok_or(format!("{listed:?}"))
+        is_only.ok_or(format!("{listed:?}"))
     })
     .await;
     let (prefix, url) = (format!("headcount.{}of4", &former[3..]), cluster.amqp_url());

@@ -94,7 +94,7 @@ async fn grow_as_told(cluster: &mut Cluster, name: &str) {
             // There is none either while the members are not known.
             let members = &counter["queue_members"];
             let has_all = members.as_array().is_some_and(|nodes| nodes.len() == 3);
-            return has_all.then_some(()).ok_or(members.to_string());
+            return has_all.ok_or(members.to_string());
         };
         if let Some((_, commands)) = warning.split_once("Run: ") {
             let command = commands.split("; ").next().unwrap_or_default();

@@ -36,7 +36,7 @@ async fn elect(cluster: &mut Cluster, queue: &str) {
     wait::until("a status that names the queue", async || {
         let told = run(&["status", "--url", &url]).stdout;
         let is_clear = told.contains(queue) && !told.contains("cannot be reached");
-        is_clear.then_some(()).ok_or(told)
+        is_clear.ok_or(told)
     })
     .await;
     let command = &docs::blocks("## A queue has no leader", "sh")[0];

@@ -5,9 +5,11 @@
 
 use std::sync::Arc;
 
-use crate::broker::Broker;
+use crate::broker::{Broker, Nodes, PASSWORD, USER};
+use crate::broker_node::major;
 use crate::cluster::{Cluster, Setup};
 use crate::node::{ApiResponse, items};
+use crate::operations::status::status;
 use crate::wait;
 
 /// A post that exceeds the broker's message size, and posts that exceed it together.
@@ -109,4 +111,34 @@ async fn an_exceeded_queue_limit_is_reported_and_retried() {
     cluster.wait_until_complete().await;
     cluster.post_surely(0, &items("a", 0, 10)).await;
     cluster.shows(0, "a", 10, "consistency=strong").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_negative_delivery_limit_is_not_reported_on_rabbitmq_4() {
+    // RabbitMQ 3.10 refuses such a policy.
+    if major() < 4 {
+        return;
+    }
+    let broker = Broker::of_one_that_grows(Nodes {
+        management: true,
+        ..Nodes::default()
+    });
+    let node = broker.node(0);
+    let mut cluster = Cluster::prepare(Setup::on(broker.clone()).counters(&["c1"]));
+    // The harmful setting beside it shows that the coordinator has seen the policy.
+    let policy = r#"{"delivery-limit":-1,"message-ttl":9000000}"#;
+    let args = [
+        "set_policy",
+        "-p",
+        cluster.vhost.name(),
+        "p",
+        "items",
+        policy,
+    ];
+    node.run("rabbitmqctl", &args);
+    let port = node.management_port();
+    let url = format!("http://{USER}:{PASSWORD}@127.0.0.1:{port}");
+    cluster.start_coordinator_through(&[0], &["c1"], &["--management-url", &url]);
+    cluster.start_counter_through(&[0], "c1");
+    status(&mut cluster, &["sets message-ttl for"], false);
 }

@@ -42,7 +42,7 @@ async fn spend(cluster: &mut Cluster) {
     });
     wait::until("a spend", async || {
         let answer = ApiResponse::of(cluster.http.post(&url).json(&spend)).await;
-        (answer.status == 200).then_some(()).ok_or(answer.text)
+        (answer.status == 200).ok_or(answer.text)
     })
     .await;
 }

@@ -220,9 +220,7 @@ async fn wait_for_leading_nodes(cluster: &Cluster, count: usize) {
     let leader = |name| cluster.vhost.leader(&cluster.broker, &Cluster::queue(name));
     wait::until(&format!("leaders on {count} nodes"), async || {
         let leaders = BTreeSet::from([leader("c1")?, leader("c2")?, leader("c3")?]);
-        (leaders.len() == count)
-            .then_some(())
-            .ok_or(format!("{leaders:?}"))
+        (leaders.len() == count).ok_or(format!("{leaders:?}"))
     })
     .await;
 }

@@ -6,30 +6,21 @@ use std::path::Path;
 
 use crate::cluster::{Cluster, Setup};
 use crate::node::{Node, items, run};
-use headcount_model::{BatchId, Epoch, Partition, Partitioning, Position, Token};
+use headcount_model::Partition;
+use headcount_replication::{BatchId, Epoch, Position, Token};
 use headcount_store::disk::DiskOptions;
 use headcount_store::disk::sim_disk::SimDisk;
-use headcount_store::{Store, StoreReader, StoreShape};
+use headcount_store::{Store, StoreReader};
 
 /// Replaces the store of a stopped service by one with cold epochs. Returns a token of one of them.
 fn add_epochs(path: &Path, epochs: u64) -> Token {
-    let (partition, partitioning) = (Partition(0), Partitioning::SINGLE);
     let mut position = Position::default();
     for number in 1..=u128::from(epochs) {
         let epoch = Epoch(number * (u128::MAX / u128::from(epochs)));
-        position.record(
-            BatchId {
-                partition,
-                epoch,
-                sequence: 1,
-            },
-            0,
-        );
+        position.record(BatchId { epoch, sequence: 1 }, 0);
     }
     let disk = SimDisk::default();
-    let mut store = disk
-        .open(StoreShape { partitioning }, DiskOptions::default())
-        .expect("opened");
+    let mut store = disk.open(DiskOptions::default()).expect("opened");
     store.begin_ingest().expect("begun");
     store.finish_ingest(&position, true).expect("ingested");
     assert!(store.reader().committed().position().live().is_empty());
@@ -37,10 +28,10 @@ fn add_epochs(path: &Path, epochs: u64) -> Token {
     for (name, bytes) in disk.files().expect("read") {
         std::fs::write(path.join(name), bytes).expect("written");
     }
-    let (_, epoch, _) = position.iter().next().expect("an epoch");
+    let (epoch, _) = position.iter().next().expect("an epoch");
     Token {
         epoch,
-        sequences: vec![(partition, 1)].into(),
+        sequences: vec![(Partition(0), 1)].into(),
     }
 }
 

@@ -88,9 +88,7 @@ async fn the_own_backup_joins_beside_a_peer_that_is_behind_and_undoes_no_change(
         let stopped = replicas
             .values()
             .filter(|replica| replica["problem"].is_string());
-        (stopped.count() == 2)
-            .then_some(())
-            .ok_or(format!("{replicas:?}"))
+        (stopped.count() == 2).ok_or(format!("{replicas:?}"))
     })
     .await;
     kinds::post_base(&http, &url).await;
@@ -106,9 +104,7 @@ async fn the_own_backup_joins_beside_a_peer_that_is_behind_and_undoes_no_change(
     restart_c1_from(&mut cluster, own.path());
     wait::until("a comparison that waits", async || {
         let log = cluster.counter("c1").process.log();
-        log.contains("\"purpose\":\"barrier")
-            .then_some(())
-            .ok_or(log)
+        log.contains("\"purpose\":\"barrier").ok_or(log)
     })
     .await;
     disk.free();

@@ -136,7 +136,7 @@ async fn the_deletions_of_another_service_are_judged_against_all_partitions() {
     process.restart();
     wait::until_blocking("a counter that waits", || {
         let log = process.log();
-        log.contains("has run before").then_some(()).ok_or(log)
+        log.contains("has run before").ok_or(log)
     });
     elsewhere
         .iter()
@@ -156,7 +156,7 @@ async fn the_deletions_of_another_service_are_judged_against_all_partitions() {
     wait::until("erasures in both partitions", async || {
         let listed = cluster.get(0, "/tenants?consistency=eventual").await;
         let tenants = listed.json["tenants"].as_array().map(Vec::len);
-        (tenants == Some(1)).then_some(()).ok_or(listed.text)
+        (tenants == Some(1)).ok_or(listed.text)
     })
     .await;
 }
@@ -222,7 +222,7 @@ async fn a_counter_waits_for_a_half_admitted_node_with_the_same_backup() {
         wait::until(logged, async || {
             let log = process.log();
             assert!(!log.contains("Nothing was merged"), "{log}");
-            log.contains(logged).then_some(()).ok_or(log)
+            log.contains(logged).ok_or(log)
         })
         .await;
     }

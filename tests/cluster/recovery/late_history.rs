@@ -52,11 +52,20 @@ async fn is_not_restored(cluster: &mut Cluster, name: &str) {
         let own = listed
             .iter()
             .filter(|(replica, _)| replica.starts_with(name));
-        let mut reasons = own.filter_map(|(_, status)| status["reason"].as_str());
+        let flagged = own.filter(|(_, status)| status["not_restored"] == true);
+        let mut reasons = flagged.filter_map(|(_, status)| status["reason"].as_str());
         let is_told = reasons.any(|reason| reason.starts_with("not restored"));
-        is_told.then_some(()).ok_or(format!("{listed:?}"))
+        is_told.ok_or(format!("{listed:?}"))
     })
     .await;
+}
+
+fn waits_for_the_others(cluster: &mut Cluster, name: &str) {
+    wait::until_blocking("a counter that waits", || {
+        let log = cluster.counter(name).process.log();
+        let is_told = log.contains("a new cluster waits for all named counters");
+        is_told.ok_or(log)
+    });
 }
 
 fn door<'c>(cluster: &'c mut Cluster, name: &str) -> &'c TcpProxy {
@@ -64,19 +73,35 @@ fn door<'c>(cluster: &'c mut Cluster, name: &str) -> &'c TcpProxy {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn late_history_is_required_even_while_its_counter_is_gone_again() {
+async fn empty_counters_wait_for_a_named_one_that_may_hold_the_history() {
     let backup = backup("1").await;
     let mut cluster = Cluster::prepare(Setup::new().coordinators(1));
     cluster.start_coordinators();
     cluster.start_counter("c2", &[]);
     cluster.start_counter("c3", &[]);
     cluster.post_surely(0, &items("asd", 390, 60)).await;
-    // Nothing can know of the backup yet.
-    assert_eq!(cluster.exact_count(0, "asd", STRONG).await, 60);
+    waits_for_the_others(&mut cluster, "c2");
+    cluster.shows_nothing_exactly("asd", 1_000).await;
 
     restore(&cluster, backup.path(), "c1", &[]);
     cluster.start_counter("c1", &[]);
+    cluster.shows(0, "asd", 450, STRONG).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_history_is_required_even_while_its_counter_is_gone_again() {
+    let backup = backup("1").await;
+    let mut cluster = Cluster::start(Setup::new().coordinators(1)).await;
+    cluster.post_surely(0, &items("asd", 390, 60)).await;
+    // Nothing can know of the backup yet.
+    assert_eq!(cluster.exact_count(0, "asd", STRONG).await, 60);
+
+    cluster.destroy_disk("c1");
+    restore(&cluster, backup.path(), "c1", &[]);
     door(&mut cluster, "c1").down();
+    let process = &mut cluster.counter("c1").process;
+    process.command.arg("--adopt");
+    process.restart();
     is_not_restored(&mut cluster, "c2").await;
     is_not_restored(&mut cluster, "c3").await;
     cluster.counter("c1").process.kill();
@@ -106,7 +131,7 @@ async fn partitions_that_began_empty_are_restored_one_counter_after_the_other() 
         let is_back = own.all(|(_, status)| {
             status["last_catch_up"].is_string() && status["state"] == "complete"
         });
-        is_back.then_some(()).ok_or(format!("{listed:?}"))
+        is_back.ok_or(format!("{listed:?}"))
     })
     .await;
     is_not_restored(&mut cluster, "c3").await;
@@ -127,7 +152,7 @@ async fn a_late_counter_brings_all_partitions_and_one_of_another_service_is_refu
     cluster.start_coordinators();
     cluster.start_counter("c2", &[]);
     cluster.post_surely(0, &items("asd", 400, 50)).await;
-    cluster.wait_for_state("c2-p3", "complete").await;
+    waits_for_the_others(&mut cluster, "c2");
     restore_share(&cluster, backup.path(), "c1", "3");
     cluster.start_counter("c1", &[]);
     cluster.shows(0, "asd", 450, STRONG).await;
@@ -171,9 +196,7 @@ async fn a_running_cluster_takes_the_backup_of_another_service_only_on_request()
     process.restart();
     wait::until_blocking("a counter that waits", || {
         let log = process.log();
-        log.contains("waits for its cluster")
-            .then_some(())
-            .ok_or(log)
+        log.contains("waits for its cluster").ok_or(log)
     });
     for name in ["c2", "c3"] {
         cluster.counter(name).process.restart();

@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, Setup};
 use crate::node::items;
 use crate::wait;
 use headcount_auth::ClusterSecret;
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 use headcount_rpc::messages::LossRequest;
 use headcount_rpc_client::LossClient;
 
@@ -94,31 +94,33 @@ async fn a_loss_plan_does_not_complete_a_counter_that_lost_its_disk_afterwards()
     );
 }
 
-/// A coordinator cannot know whether the last batch of another running coordinator was
-/// acknowledged. Only that coordinator can.
+/// Waits until the first coordinator's plan has the first batch of the second as lost.
+async fn first_batch_is_lost(cluster: &mut Cluster) {
+    wait::until("a batch that is lost", async || {
+        tokio::time::sleep(PAUSE).await;
+        let plan = desk(cluster).plan().await.expect("a plan");
+        match (&plan.missing[..], &plan.not_lost[..]) {
+            ([lost], []) if lost.first == 1 => Ok(()),
+            _ => Err(format!("{plan:?}")),
+        }
+    })
+    .await;
+}
+
+/// The running coordinator has announced that its last batch is not in flight.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_loss_of_a_last_batch_must_be_accepted_at_its_own_coordinator() {
+async fn the_loss_of_a_last_batch_is_accepted_at_any_coordinator() {
     let mut cluster = Cluster::start(Setup::new().coordinators(2)).await;
     cluster.post_surely(1, &items("asd", 0, 10)).await;
     let strong = "consistency=strong";
     assert_eq!(cluster.exact_count(0, "asd", strong).await, 10);
     lose_all_disks(&mut cluster, 10).await;
+    cluster.shows_nothing_exactly("asd", 500).await;
 
+    first_batch_is_lost(&mut cluster).await;
     let signed = cluster.accept_loss_at(0);
-    let there = format!(
-        "its coordinator at {} is running",
-        cluster.coordinator(1).process.url()
-    );
-    assert!(signed.stderr.contains(&there), "{}", signed.stderr);
     assert!(
         signed.stdout.contains("Complete: c1, c2, c3."),
-        "{}",
-        signed.stdout
-    );
-    cluster.shows_nothing_exactly("asd", 500).await;
-    let signed = cluster.accept_loss_at(1);
-    assert!(
-        signed.stdout.contains("Batches 1-1 of epoch"),
         "{}",
         signed.stdout
     );
@@ -126,28 +128,17 @@ async fn the_loss_of_a_last_batch_must_be_accepted_at_its_own_coordinator() {
     assert_eq!(cluster.exact_count(1, "asd", "").await, 0);
 }
 
-/// The same, but that coordinator is gone: the batch is treated as lost only after a long silence.
+/// The same, but that coordinator is gone.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_batch_of_a_coordinator_that_is_gone_is_lost_after_a_while() {
+async fn the_last_batch_of_a_coordinator_that_is_gone_is_lost_too() {
     let mut cluster = Cluster::start(Setup::new().coordinators(2).short_timers()).await;
     cluster.post_surely(1, &items("asd", 0, 10)).await;
     let strong = "consistency=strong";
     assert_eq!(cluster.exact_count(0, "asd", strong).await, 10);
     lose_all_disks(&mut cluster, 10).await;
     cluster.coordinator(1).process.kill();
-    let plan = desk(&mut cluster).plan().await.expect("a plan");
-    assert_eq!(plan.missing, [], "{plan:?}");
-    assert_eq!(plan.not_lost[0].id.sequence, 1, "{plan:?}");
-    wait::until("a batch that is lost", async || {
-        tokio::time::sleep(PAUSE).await;
-        let plan = desk(&mut cluster).plan().await.expect("a plan");
-        if plan.not_lost.is_empty() && !plan.missing.is_empty() {
-            Ok(())
-        } else {
-            Err(format!("{plan:?}"))
-        }
-    })
-    .await;
+    cluster.shows_nothing_exactly("asd", 500).await;
+    first_batch_is_lost(&mut cluster).await;
     cluster.accept_loss();
     assert_eq!(cluster.exact_count(0, "asd", "").await, 0);
 }

@@ -17,7 +17,8 @@ use serde_json::json;
 
 use crate::broker::PASSWORD;
 use crate::cluster::{Cluster, Setup};
-use crate::node::items;
+use crate::node::{ApiResponse, headcount, items};
+use crate::process::Process;
 use crate::wait;
 
 /// The exchange for announcements.
@@ -130,6 +131,40 @@ fn listen() -> (String, Arc<Mutex<String>>) {
     (url, heard)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_counter_without_the_secret_is_not_sent_it() {
+    let mut cluster = Cluster::prepare(Setup::new().counters(&["c1"]));
+    let (url, heard) = listen();
+    let amqp_url = cluster.amqp_url();
+    let without_secret = |name: &str, args: &[&str]| {
+        let mut command = headcount();
+        command.args(args).args(["--amqp-url", &amqp_url]);
+        command.args(["--listen", "127.0.0.1:0"]);
+        Process::start(name, command, &cluster.data_dir(""))
+    };
+    let data_dir = format!("--data-dir={}", cluster.data_dir("c1").display());
+    let counter = ["counter", "--name=c1", &data_dir, "--advertise-url", &url];
+    let _counter = without_secret("forgotten", &counter);
+    let mut founder = without_secret("founder", &["coordinator", "--counters=c1"]);
+    let post = founder.url() + "/items";
+    wait::until("a cluster without a secret", async || {
+        let answer = ApiResponse::of(cluster.http.post(&post).json(&items("asd", 0, 1))).await;
+        (answer.status == 200).ok_or(answer.text)
+    })
+    .await;
+    founder.terminate();
+
+    cluster.start_coordinators();
+    wait::until_blocking("an ignored counter", || {
+        let log = cluster.coordinator(0).process.log();
+        let is_ignored = log.contains("give that counter the cluster's secret");
+        is_ignored.ok_or(log)
+    });
+    cluster.get(0, "/items/asd/count?timeout_ms=300").await;
+    let secret = std::fs::read_to_string(cluster.secret()).expect("read");
+    assert!(!heard.lock().expect("listening").contains(secret.trim()));
+}
+
 /// Announcements that no node made.
 fn forged(url: &str) -> Vec<Message> {
     let counters = ["c1", "c2", "x1", "x2", "x3", "x4", "x5"];
@@ -217,7 +252,7 @@ async fn forged_and_recorded_announcements_change_nothing() {
     let stranger = Stranger::connect(&cluster.amqp_url()).await;
     wait::until("recorded announcements", async || {
         let count = stranger.recorded.lock().expect("recording").len();
-        (count >= 12).then_some(()).ok_or(count)
+        (count >= 12).ok_or(count)
     })
     .await;
     // The recorded announcements then name an address that nobody has.

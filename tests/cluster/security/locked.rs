@@ -15,7 +15,7 @@ use headcount_testkit::process;
 const COUNTERS: [&str; 2] = ["c1", "c2"];
 
 /// The routes between nodes below `/internal/v1/`, and whether a counter or a coordinator has each.
-const INTERNAL: [(Method, &str, bool); 20] = [
+const INTERNAL: [(Method, &str, bool); 21] = [
     (Method::POST, "items", true),
     (Method::POST, "counts", true),
     (Method::POST, "node/counts", true),
@@ -34,6 +34,7 @@ const INTERNAL: [(Method, &str, bool); 20] = [
     (Method::POST, "backup", false),
     (Method::GET, "backup/plan", true),
     (Method::GET, "backup/plan", false),
+    (Method::POST, "erased", false),
     (Method::GET, "loss", false),
     (Method::POST, "loss", false),
 ];
@@ -115,7 +116,7 @@ async fn a_cluster_with_keys_checks_voids_and_is_not_restored_open() {
             &format!("backup --to {backup} --cluster-secret-file {secret}"),
             "",
         );
-        made.status.success().then_some(()).ok_or(made.stderr)
+        made.status.success().ok_or(made.stderr)
     })
     .await;
     drop(cluster);

@@ -67,7 +67,7 @@ async fn send_bodies(http: &Client, url: &str, connection: u64, start_s: i64) ->
         wait::until("an acknowledged body", async || {
             let answer = ApiResponse::try_of(request.try_clone().unwrap()).await;
             let answer = answer.map_err(|why| why.to_string())?;
-            (answer.status == 200).then_some(()).ok_or(answer.text)
+            (answer.status == 200).ok_or(answer.text)
         })
         .await;
         sent.readings += BODY_READINGS;

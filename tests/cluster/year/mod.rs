@@ -276,7 +276,7 @@ async fn post(cluster: &Cluster, url: &str, readings: &Value) {
         let request = cluster.http.post(format!("{url}/readings")).json(readings);
         let answer = ApiResponse::try_of(request).await;
         let answer = answer.map_err(|why| why.to_string())?;
-        (answer.status == 200).then_some(()).ok_or(answer.text)
+        (answer.status == 200).ok_or(answer.text)
     })
     .await;
 }

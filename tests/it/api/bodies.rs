@@ -237,7 +237,9 @@ async fn item_errors_count_against_the_memory_limit_of_bodies() {
     let node = Node::start(&["--body-bytes-max", "30000", "--bodies-bytes-max", "100000"]);
     let bad = format!("[{}]", vec!["0"; 10_000].join(","));
     let answer = post(&node, "/items?partial=true", &[JSON], bad.into_bytes()).await;
-    answer.assert_problem(503, "overloaded");
+    // Not 503: the node is idle, so a retry would fail too.
+    answer.assert_problem(413, "too-many-items");
+    assert!(answer.text.contains("too many errors"), "{}", answer.text);
     let few = format!("[{}]", vec!["0"; 100].join(","));
     for _ in 0..20 {
         let few = few.clone().into_bytes();

@@ -241,7 +241,7 @@ async fn a_post_reports_its_expired_readings_and_no_retry_counts() {
 }
 
 #[tokio::test]
-async fn the_greatest_horizon_of_any_partition_holds_and_any_expiry_spreads_it() {
+async fn the_greatest_horizon_of_any_partition_holds_and_a_start_spreads_it() {
     let earlier = "2025-05-05T00:00:00Z";
     let mut node = filled(&FLAGS).await;
     let kept = kept_answers(&node).await;
@@ -267,14 +267,13 @@ async fn the_greatest_horizon_of_any_partition_holds_and_any_expiry_spreads_it()
         let counters = &node.get("/counters").await.json["counters"];
         json!([0, 1, 2].map(|at| &counters[at]["expired_before"]))
     };
-    assert_eq!(horizons().await, json!([null, earlier, HORIZON]));
+    assert_eq!(horizons().await, json!([HORIZON, HORIZON, HORIZON]));
     assert_eq!(horizon(&node).await, HORIZON);
     assert_refused(&node, "2025-05-01").await;
     assert_refused(&node, earlier).await;
     assert_eq!(kept_answers(&node).await, kept);
     assert_eq!(listed(&node, "a", "limit=4").await.len(), 11);
     assert_eq!(expire(&node, earlier).await["expired_before"], HORIZON);
-    assert_eq!(horizons().await, json!([HORIZON, HORIZON, HORIZON]));
 }
 
 #[tokio::test]

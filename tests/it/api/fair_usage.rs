@@ -57,7 +57,7 @@ async fn contend(node: &Node, greedy: &str, targets: &[&str], polite: &str) {
             let before = refused.load(Ordering::Relaxed);
             wait::until("all places taken", async || {
                 let now = refused.load(Ordering::Relaxed);
-                (now > before).then_some(()).ok_or(now)
+                (now > before).ok_or(now)
             })
             .await;
             let answer = read(polite, "/items/b/usage?measure=distinct").await;

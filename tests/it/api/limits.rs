@@ -79,8 +79,7 @@ async fn connections_are_limited_per_address() {
     };
     assert!(!is_served(), "a fourth one");
     drop(open);
-    headcount_testkit::wait::until("a free place", async || is_served().then_some(()).ok_or(()))
-        .await;
+    headcount_testkit::wait::until("a free place", async || is_served().ok_or(())).await;
 }
 
 /// An orchestrator must not kill a node because it has many clients.

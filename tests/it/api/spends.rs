@@ -183,7 +183,7 @@ async fn a_full_disk_still_refuses_and_uses_up_no_limit() {
     disk.free();
     wait::until("an admitted spend", async || {
         let answer = spend(&node, reading(4, 1), limit(2)).await;
-        (answer == "new 0").then_some(()).ok_or(answer)
+        (answer == "new 0").ok_or(answer)
     })
     .await;
 }

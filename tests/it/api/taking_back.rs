@@ -286,7 +286,7 @@ async fn a_reopening_completes_after_its_client_disconnects() {
     ));
     wait::until("an open name", async || {
         let posted = node.post(&items("a", 0, 1)).await;
-        (posted.status == 200).then_some(()).ok_or(posted.text)
+        (posted.status == 200).ok_or(posted.text)
     })
     .await;
     assert_eq!(node.count("a").await, 1);

@@ -24,7 +24,7 @@ async fn send_waiting(node: &Node, count: usize) -> Vec<TcpStream> {
 async fn wait_for(node: &Node, count: usize, limit: Duration) {
     wait::until_within(&format!("{count} waiting reads"), limit, async || {
         let waiting = waiting(&node.get("/metrics").await.text);
-        (waiting == count).then_some(()).ok_or(waiting)
+        (waiting == count).ok_or(waiting)
     })
     .await;
 }

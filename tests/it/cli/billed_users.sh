@@ -1,4 +1,4 @@
-# Compares the billing guide's billed-users.sh with the service, over four months in Berlin. guides.rs runs this file.
+# Compares the closing guide's billed-users.sh with the service, over four months in Berlin. guides.rs runs this file.
 #
 # Invariant: the list of a row has the users that the service had at the row's closing, whatever changed later.
 

@@ -69,5 +69,5 @@ fn inexact_cohorts_are_marked_and_fail() {
     let eventual = "cohorts a --consistency eventual";
     assert!(output(&url, eventual).contains("not exact"));
     failure(&url, eventual, "the partitions [3]");
-    failure(&url, "cohorts a", "no cohorts yet, so upgrade the service");
+    failure(&url, "cohorts a", "a proxy hides the path");
 }

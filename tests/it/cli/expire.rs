@@ -8,7 +8,7 @@ use super::export::{at, failure, output, parsed};
 use super::load::{answer, file, server};
 use crate::node::{Node, headcount};
 use crate::texts::texts_in;
-use headcount_client::{Client, Limit, MeterRequest, Reading, ReadingsRequest};
+use headcount_client::{Client, Limit, MeterParams, Reading, ReadingsParams, UsageParams};
 use headcount_testkit::process;
 
 const JUNE: &str = "2025-06-01T00:00:00Z";
@@ -134,7 +134,7 @@ fn a_fault_says_whether_readings_have_expired() {
             preview,
             problem("404 X", "not-found"),
             force,
-            "upgrade",
+            "a proxy hides the path",
             false,
         ),
         (preview, older, force, "nothing was expired", false),
@@ -191,9 +191,8 @@ async fn the_rust_client_reports_the_horizon() {
     );
     assert_eq!(client.horizon().await.unwrap().as_deref(), Some(JUNE));
 
-    let mut request = MeterRequest::default();
-    (request.meter, request.period.from) = ("m".into(), END_OF_MAY.into());
-    let refused = client.meter("a", &request).await.unwrap_err();
+    let params = MeterParams::new("m", UsageParams::new(END_OF_MAY));
+    let refused = client.meter_with("a", &params).await.unwrap_err();
     assert_eq!(refused.expired_before(), Some(JUNE));
     let reading = Reading::new("a", "new").value("m", 1);
     let refused = client
@@ -208,7 +207,7 @@ async fn the_rust_client_reports_the_horizon() {
 
     let found = client.lookup_reading("a", "OLD-ID").await.unwrap();
     assert_eq!((found.meters.len(), found.expired["m"]), (0, 0));
-    let mut pages = client.readings("a", &ReadingsRequest::default());
+    let mut pages = client.readings_with("a", &ReadingsParams::default());
     assert_eq!(pages.next_page().await.unwrap().unwrap().len(), 2);
     assert_eq!(pages.expired_before(), Some(JUNE));
 }
@@ -294,7 +293,7 @@ fn a_load_counts_expired_rows_itself_if_responses_do_not() {
             Value::Null,
         ),
         (answer("403 X", "", ""), Value::Null),
-        (answer("404 X", "", ""), json!(0)),
+        (answer("404 X", "", ""), Value::Null),
     ] {
         let cluster = server(move |(line, body), _| match line {
             _ if line.starts_with("POST") => super::load::accepted(body),

@@ -25,7 +25,7 @@ pub(crate) const FIELDS: [(&str, &str); 14] = [
     ("a \"b\"", "\"a \"\"b\"\"\""),
     ("a&b-c", "a&b-c"),
     ("a,b", "\"a,b\""),
-    ("a;=1", "\"a;=1\""),
+    ("a;=1", "\"a;'=1\""),
     ("é\u{202e}", "é\u{202e}"),
     ("＝1", "\"'＝1\""),
 ];
@@ -206,13 +206,47 @@ fn one_page_that_is_not_exact_fails_the_list() {
 }
 
 #[test]
-fn pages_are_retried_and_shrink_for_an_earlier_release() {
+fn commands_that_list_or_act_read_strongly_and_fail_with_the_cause() {
+    for command in [
+        "export",
+        "tenants",
+        "usage",
+        "usage a",
+        "cohorts a",
+        "readings",
+        "readings a",
+        "erase --prefix a --yes",
+    ] {
+        let (url, targets) = scripted(vec![problem(503)]);
+        let printed = failure(&url, &format!("{command} --retry-for-s 0"), "503");
+        let target = targets.recv().expect("a request");
+        assert!(target.contains("consistency=strong"), "{command}: {target}");
+        assert_eq!(printed, "", "{command}");
+    }
+}
+
+#[test]
+fn an_inexact_count_is_retried_and_then_fails_with_the_cause() {
+    let counts = |count: u64, exact: bool| {
+        let counts = json!([{"tenant": "a", "count": count}]);
+        (200, json!({"counts": counts, "exact": exact}))
+    };
+    let (url, _) = scripted(vec![counts(6, false), problem(503), counts(7, true)]);
+    assert_eq!(output(&url, "count a"), "a\t7\n");
+    let (url, _) = scripted(vec![counts(6, false), problem(503)]);
+    let cause = "not exact: answered with 503";
+    let printed = failure(&url, "count a --retry-for-s 0", cause);
+    assert_eq!(printed, "a\t6\tnot exact\n");
+}
+
+#[test]
+fn pages_are_retried_and_shrink() {
     let (first, last) = (page("a", true, true), page("b", true, false));
-    let (url, targets) = scripted(vec![problem(400), first, problem(503), last]);
+    let (url, targets) = scripted(vec![problem(503), first, problem(503), last]);
     assert_eq!(output(&url, "export --after T"), "tenant,count\na,2\nb,2\n");
     let next = "cursor=a&limit=1000";
     let expected = ["limit=10000", "limit=1000", next, next];
-    let expected = expected.map(|query| format!("/tenants?{query}&after=T"));
+    let expected = expected.map(|query| format!("/tenants?{query}&consistency=strong&after=T"));
     assert_eq!(targets.try_iter().collect::<Vec<_>>(), expected);
 }
 

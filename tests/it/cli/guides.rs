@@ -13,7 +13,8 @@ use crate::texts::texts_in;
 use headcount_testkit::docs::try_run;
 
 const BILLING: &str = include_str!("../../../docs/guides/billing.md");
-const FORGETTING: &str = include_str!("../../../docs/guides/forgetting.md");
+const CLOSING: &str = include_str!("../../../docs/guides/closing.md");
+const DELETING: &str = include_str!("../../../docs/guides/deleting.md");
 const LIMITS: &str = include_str!("../../../docs/guides/limits.md");
 const RETENTION: &str = include_str!("../../../docs/guides/retention.md");
 
@@ -34,6 +35,17 @@ struct Shell {
 }
 
 impl Shell {
+    /// Starts a new service, and copies the scripts that the page names into an empty directory.
+    fn for_page(page: &str) -> Self {
+        let (node, dir) = (Node::start(&[]), tempfile::tempdir().expect("a directory"));
+        for (name, script) in SCRIPTS {
+            if page.contains(name) {
+                std::fs::write(dir.path().join(name), script).expect("a copy");
+            }
+        }
+        Self { node, dir }
+    }
+
     /// Returns the output of commands that succeed.
     fn run(&self, commands: &str) -> String {
         let (url, dir) = (self.node.url(), self.dir.path().display());
@@ -45,13 +57,7 @@ impl Shell {
 
 /// Follows a page against a new service, in an empty directory.
 fn follow(page: &str) -> Shell {
-    let (node, dir) = (Node::start(&[]), tempfile::tempdir().expect("a directory"));
-    for (name, script) in SCRIPTS {
-        if page.contains(name) {
-            std::fs::write(dir.path().join(name), script).expect("a copy");
-        }
-    }
-    let shell = Shell { node, dir };
+    let shell = Shell::for_page(page);
     let (mut printed, mut compared) = (String::new(), 0);
     for block in page.split("```").skip(1).step_by(2) {
         match block.split_once('\n').expect("a language") {
@@ -69,6 +75,24 @@ fn follow(page: &str) -> Shell {
     shell
 }
 
+/// The parts of the guide to deleting, each of which begins with an empty service.
+struct DeletingGuide {
+    commands: &'static str,
+    undoing: &'static str,
+    forgetting: &'static str,
+}
+
+fn deleting_guide() -> DeletingGuide {
+    let split = |text: &'static str, heading| text.split_once(heading).expect("a section");
+    let (commands, runbooks) = split(DELETING, "\n## Undo a mistake\n");
+    let (undoing, forgetting) = split(runbooks, "\n## Forget a person\n");
+    DeletingGuide {
+        commands,
+        undoing,
+        forgetting,
+    }
+}
+
 #[test]
 fn the_guide_to_active_users_is_true() {
     let page = include_str!("../../../docs/guides/events.md");
@@ -83,24 +107,24 @@ fn the_guide_to_billing_is_true() {
 
 #[test]
 fn billed_users_match_each_invoice_after_late_readings_corrections_and_voids() {
-    let printed = follow(BILLING).run(include_str!("billed_users.sh"));
+    let printed = Shell::for_page(CLOSING).run(include_str!("billed_users.sh"));
     let expected = "\n10 rows agree\nwere entries deleted\nno such row\n";
     assert!(printed.ends_with(expected), "{printed}");
 }
 
 #[test]
 fn the_guide_to_closing_is_true() {
-    follow(include_str!("../../../docs/guides/closing.md"));
+    follow(CLOSING);
 }
 
 #[test]
 fn the_guide_to_deleting_is_true() {
-    follow(include_str!("../../../docs/guides/deleting.md"));
+    follow(deleting_guide().commands);
 }
 
 #[test]
 fn the_guide_to_forgetting_is_true() {
-    let node = follow(FORGETTING).node;
+    let node = follow(deleting_guide().forgetting).node;
     let people = ["ann@example.com", "bob@example.com", "eve@example.com"];
     assert_eq!(texts_in(node.data_dir(), &people), ["eve@example.com"]);
 }
@@ -116,11 +140,12 @@ fn an_alias_that_would_lose_against_the_name_is_refused() {
 fn forgetting_a_partly_corrected_reading_leaves_no_name_on_disk() {
     let shared =
         r#""tenant":"z","id":1,"time":"2025-07-02T09:00Z","dimensions":{"user":"ann@example.com"}"#;
+    let runbook = deleting_guide().forgetting;
     let page = format!(
         r#"```sh
 echo '{{{shared},"values":{{"cost":3,"tokens":100}}}}' | headcount load --readings
 echo '{{{shared},"values":{{"cost":4}},"revision":1}}' | headcount load --readings
-```{FORGETTING}"#
+```{runbook}"#
     );
     let node = follow(&page).node;
     let users = ["ann@example.com", "!7f3a9c41"];
@@ -248,8 +273,7 @@ fn the_retention_job_runs_for_more_than_a_year_without_a_warning() {
     let (_, job) = RETENTION
         .split_once("```sh\ncat > retain.sh")
         .expect("a job");
-    let (node, dir) = (Node::start(&[]), tempfile::tempdir().expect("a directory"));
-    let (shell, first) = (Shell { node, dir }, date(2024, 2, 1));
+    let (shell, first) = (Shell::for_page(job), date(2024, 2, 1));
     let (job, _) = job.split_once("```").expect("an end");
     shell.run(&format!("cat > retain.sh{job}"));
     shell.run(
@@ -283,12 +307,12 @@ EOF
 
 #[test]
 fn the_guide_to_undoing_is_true() {
-    follow(include_str!("../../../docs/guides/undoing.md"));
+    follow(deleting_guide().undoing);
 }
 
 #[test]
 fn the_guide_to_upgrading_has_every_batch_format() {
-    let page = include_str!("../../../docs/appendix/older-releases.md");
+    let page = include_str!("../../../docs/operating/upgrading.md");
     for version in 2..=headcount_log::wire::VERSION_READ_MAX {
         assert!(page.contains(&format!("\n| {version} | ")), "{version}");
     }

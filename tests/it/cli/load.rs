@@ -117,7 +117,7 @@ async fn rows_from_a_slow_pipe_are_posted_without_waiting_for_more() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stray_quote_is_an_error_and_what_comes_before_it_is_loaded() {
+async fn a_stray_quote_is_an_error_and_nothing_of_its_file_is_loaded() {
     let node = Node::start(&[]);
     let mut rows = "id,tenant,note\n".to_owned();
     for id in 0..3_000 {
@@ -136,12 +136,9 @@ async fn a_stray_quote_is_an_error_and_what_comes_before_it_is_loaded() {
         assert_eq!(loaded.status.code(), Some(1));
         let told = format!("headcount: {path}, line 1001: {why}");
         assert!(loaded.stderr.starts_with(&told), "{}", loaded.stderr);
-        assert!(
-            loaded.stdout.starts_with("Stopped after 999 items in "),
-            "{}",
-            loaded.stdout
-        );
-        assert_eq!(node.count("q").await, 999);
+        let summary = "Nothing was loaded\n1,000 rows read: 999 not loaded, 1 rejected\n";
+        assert!(loaded.stdout.starts_with(summary), "{}", loaded.stdout);
+        assert_eq!(node.count("q").await, 0);
     }
 }
 
@@ -183,8 +180,9 @@ async fn refused_items_are_named_by_line_and_left_out_on_request() {
     let (_dir, path) = file("items.ndjson", content);
     let stopped = load(node.url(), &[], &path);
     assert_eq!(stopped.status.code(), Some(1));
-    assert!(stopped.stdout.starts_with("Stopped after 6 items"));
-    assert_eq!(node.count("a").await, 6);
+    let summary = "Nothing was loaded\n7 rows read: 6 not loaded, 1 rejected\n";
+    assert!(stopped.stdout.starts_with(summary), "{}", stopped.stdout);
+    assert_eq!(node.count("a").await, 0);
     let loaded = load(node.url(), &["--skip-invalid"], &path);
     assert_eq!(loaded.status.code(), Some(1));
     assert_eq!(node.count("a").await, 399 - 153);

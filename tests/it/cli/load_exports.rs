@@ -3,9 +3,6 @@
 //!
 //! Invariant: what is refused has posted nothing.
 
-use std::io::Write;
-use std::process::Stdio;
-
 use serde_json::json;
 
 use super::export::parsed;
@@ -72,14 +69,14 @@ async fn a_cloud_event_that_is_posted_and_loaded_counts_once_in_its_month() {
 }
 
 #[test]
-fn all_files_decide_the_order_of_day_and_month_before_anything_is_posted() {
+fn each_file_must_show_its_order_of_day_and_month_before_anything_is_posted() {
     let service = server(|(_, body), _| accepted(body));
     let user = User::of(&service.url);
     user.write("d/1.csv", format!("id,at\n{}", "1,05/01/2025\n".repeat(50)));
     let packed = zstd::encode_all(&b"id,at\n1,05/12/2025\n1,05/13/2025\n"[..], 0).unwrap();
     user.write("d/2.csv.zst", packed);
     for files in ["d", "d/1.csv d/2.csv.zst"] {
-        let told = "is not guessed; name its form with --time-format '%m/%d/%Y'\n";
+        let told = "d/1.csv, line 2: time \"05/01/2025\" can be read in more than one way";
         user.fails(&format!("load {files} {DATED}"), told);
         for command in ["load", "load --skip-invalid", "load --dry-run", "void"] {
             let wrong = format!("{command} {files} {DATED} --batch-items 1 --time-format %d/%m/%Y");
@@ -98,7 +95,7 @@ fn all_files_decide_the_order_of_day_and_month_before_anything_is_posted() {
 fn a_file_on_standard_input_is_checked_and_then_read_from_where_it_was() {
     let (_dir, path) = super::load::file("a", "title\nid,at\n1,05/01/2025\n1,05/13/2025\n");
     for (format, told) in [
-        ("%d/%m/%Y", "line 3: time"),
+        ("%d/%m/%Y", "line 3: time \"05/13/2025\" is valid only with"),
         ("%m/%d/%Y", "2 rows read: 2 valid"),
     ] {
         let script = format!("{{ read x; \"$0\" load {DATED} --dry-run --time-format {format}; }}");
@@ -107,26 +104,11 @@ fn a_file_on_standard_input_is_checked_and_then_read_from_where_it_was() {
         let ran = process::run(shell.arg(headcount().get_program()), "");
         assert!(ran.stdout.contains(told), "{ran:?}");
         assert_eq!(
-            ran.stdout.contains("nothing was posted; use"),
+            ran.stdout
+                .contains("against that; use --time-format '%m/%d/%Y'"),
             format == "%d/%m/%Y"
         );
     }
-}
-
-#[test]
-fn a_pipe_that_stays_open_gets_a_suggestion_from_what_it_had() {
-    let mut command = headcount();
-    command.args(["load", "--dry-run"]).args(DATED.split(' '));
-    command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped());
-    let mut loading = command.spawn().unwrap();
-    let mut pipe = loading.stdin.take().unwrap();
-    pipe.write_all(b"id,at\n1,05/01/2025\n1,05/13/2025\n")
-        .unwrap();
-    let told = String::from_utf8(loading.wait_with_output().unwrap().stderr).unwrap();
-    assert!(told.ends_with("with --time-format '%m/%d/%Y'\n"), "{told}");
 }
 
 #[test]
@@ -138,7 +120,7 @@ fn unused_times_and_zones_are_pointed_out_where_they_matter() {
         user.types(&format!("{line} --tenant a --dry-run"), "")
             .stderr
     };
-    assert!(told("load local").ends_with("add --time-column \"at\"\n"));
+    assert!(told("load local").ends_with("add --time-column at\n"));
     assert_eq!(told("void local --unchecked"), "");
     let zoned = "load --time-column at --tz Asia/Tokyo unix";
     assert!(told(zoned).contains("\"Asia/Tokyo\" of --tz applies to no row"));

@@ -60,7 +60,7 @@ async fn an_export_is_tried_then_loaded_with_the_command_that_its_error_suggests
     assert!(tried.starts_with(&shown), "{tried}");
     assert_eq!(node.count("fr").await, 0);
     let loaded = shell(&suggested.replace("--dry-run", &format!("'{path}'")));
-    let told = "8 rows read: 6 acknowledged (2 new), 2 left out without a value\n";
+    let told = "8 rows read: 6 acknowledged (2 new), 2 left out\n";
     assert!(loaded.stdout.ends_with(told), "{}", loaded.stdout);
     assert_eq!(loaded.stderr.matches("line 3: \"1.0\" looks").count(), 1);
     assert_eq!(node.count("fr").await, 2);

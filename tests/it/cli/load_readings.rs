@@ -35,7 +35,11 @@ fn a_load_reports_amounts_lost_to_repeated_ids_and_a_revision_corrects_them() {
     ] {
         assert!(tried.stderr.contains(told), "{tried:?}");
     }
-    let summary = parsed(&output(node.url(), &format!("{load} --json")));
+    assert_eq!(tried.status.code(), Some(1));
+    let summary = parsed(&output(
+        node.url(),
+        &format!("{load} --allow-conflicts --json"),
+    ));
     assert_eq!(summary["totals"], json!({"cost": "-5", "units": "6"}));
     assert_eq!([total(&node, "cost"), total(&node, "units")], ["-5", "6"]);
     let (_dir, right) = file("b.csv", [HEADER, FIRST].concat());
@@ -163,42 +167,54 @@ fn a_load_fails_only_for_conflicts_and_outranked_corrections() {
 }
 
 #[test]
-fn hints_lead_to_a_revision_and_only_from_wrong_totals_to_a_void() {
+fn hints_lead_from_repeats_to_a_revision_and_never_to_a_void() {
     let node = Node::start(&[]);
     let load = |rows, flags| load_costs(&node, rows, flags);
     let revised = load("20,5,2 20,1,1 21,1,1 21,4,2", "--revision-column updated");
     assert!(!revised.stderr.contains("warning"), "{revised:?}");
 
-    let half = load("9,3.000,0 10,\"12,50\",0", "");
+    let german = load("9,3.000,0 10,\"12,50\",0", "");
     assert!(
-        half.stderr.contains("--decimal") && half.stderr.contains("--revision 1"),
-        "{half:?}"
+        german.stdout.contains("Totals: cost 3012.5\n"),
+        "{german:?}"
     );
-    for (rows, advises_a_void) in [("11,1,0 11,1,0", false), ("12,1,0 12,2,0", true)] {
+    for (rows, kind, status) in [
+        ("11,1,0 11,1,0", "equals", 0),
+        ("12,1,0 12,2,0", "differs", 1),
+    ] {
         let ran = load(rows, "");
+        assert_eq!(ran.status.code(), Some(status), "{ran:?}");
+        let told = format!("repeats, and its reading {kind}");
         assert!(
-            ran.stderr.contains("repeats") && !ran.stdout.contains("conflicting"),
+            ran.stderr.contains(&told) && !ran.stdout.contains("conflicting"),
             "{ran:?}"
         );
-        assert_eq!(ran.stderr.contains("void"), advises_a_void, "{ran:?}");
+        assert_eq!(
+            ran.stderr.contains("--revision-column"),
+            status == 1,
+            "{ran:?}"
+        );
+        assert!(!ran.stderr.contains("void"), "{ran:?}");
     }
     let left_out = load(",4.5,0 ,0.12,0 13,1,0", "--null id=").stdout;
     assert!(left_out.contains("their rows: cost 4.62"), "{left_out}");
 }
 
 #[test]
-fn exports_that_would_count_twice_get_a_warning_in_a_dry_run() {
+fn exports_that_would_count_twice_are_pointed_out_in_a_dry_run() {
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().display().to_string();
     let files = format!("{folder}/a.csv {folder}/b.csv");
     let other_time = SECOND.replace("05-02", "05-03");
     let restated = SECOND.replace("DE", "AT");
-    for (second, arguments, warning) in [
-        (SECOND, &folder, Some("its files share rows, of which 1")),
-        (SECOND, &files, None),
-        (&other_time, &folder, None),
-        (&other_time, &files, None),
-        (&restated, &files, Some("different rows at 1 of")),
+    let parts = format!("{folder} --parts");
+    for (second, arguments, status, told) in [
+        (SECOND, &folder, 1, "a.csv has the same row"),
+        (SECOND, &parts, 0, ""),
+        (SECOND, &files, 0, ""),
+        (&other_time, &folder, 0, ""),
+        (&other_time, &files, 0, ""),
+        (&restated, &files, 0, "different rows at 1 of"),
     ] {
         std::fs::write(
             dir.path().join("a.csv"),
@@ -208,12 +224,9 @@ fn exports_that_would_count_twice_get_a_warning_in_a_dry_run() {
         std::fs::write(dir.path().join("b.csv"), [HEADER, second].concat()).unwrap();
         let load = format!("load {arguments} {FLAGS} --id-from-row --dry-run");
         let ran = run(&Vec::from_iter(load.split(' ')));
-        assert!(ran.status.success(), "{ran:?}");
-        assert_eq!(ran.stderr.contains("warning"), warning.is_some(), "{ran:?}");
-        assert!(
-            warning.is_none_or(|text| ran.stderr.contains(text)),
-            "{ran:?}"
-        );
+        assert_eq!(ran.status.code(), Some(status), "{ran:?}");
+        assert_eq!(ran.stderr.is_empty(), told.is_empty(), "{ran:?}");
+        assert!(ran.stderr.contains(told), "{ran:?}");
     }
 }
 

@@ -80,16 +80,16 @@ fn a_flag_of_times_that_cannot_work_is_a_usage_error() {
 }
 
 #[test]
-fn a_release_without_events_is_named_and_gets_no_items() {
-    let old = server(|_, _| answer("404 Not Found", "", "{\"detail\":\"No resource.\"}"));
+fn events_are_not_posted_as_items_if_a_proxy_hides_their_path() {
+    let proxy = server(|_, _| answer("404 Not Found", "", "{\"detail\":\"No resource.\"}"));
     let (_dir, path) = file("a.csv", LOGINS);
     let load = format!("load {path} --time-column at --tz UTC --skip-invalid");
-    let why = "its release does not count by time yet";
-    assert!(failure(&old.url, &load, why).contains("3 not loaded"));
+    let why = "a proxy hides the path";
+    assert!(failure(&proxy.url, &load, why).contains("3 not loaded"));
     for command in ["add a 1 --time now", "usage", "usage a"] {
-        assert_eq!(failure(&old.url, command, why), "");
+        assert_eq!(failure(&proxy.url, command, why), "");
     }
-    let requests = old.requests.lock();
+    let requests = proxy.requests.lock();
     assert!(
         requests
             .iter()

@@ -11,6 +11,7 @@ pub(crate) mod expire;
 pub(crate) mod export;
 pub(crate) mod guides;
 pub(crate) mod load;
+mod load_checks;
 pub(crate) mod load_exports;
 pub(crate) mod load_files;
 pub(crate) mod load_readings;
@@ -287,19 +288,18 @@ async fn a_refusal_ends_load_while_its_input_stays_open() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn load_says_that_it_stopped_at_a_missing_file() {
+async fn a_missing_file_keeps_load_from_posting_the_others() {
     let node = Node::start(&[]);
     let dir = tempfile::tempdir().expect("a directory");
     let good = dir.path().join("good.ndjson").display().to_string();
     std::fs::write(&good, lines(0..3)).expect("written");
     let loaded = run(&["load", "--url", node.url(), &good, "/none.ndjson"]);
     assert_eq!(loaded.status.code(), Some(1));
-    assert!(
-        loaded.stdout.starts_with("Stopped after 3 items in "),
-        "{}",
-        loaded.stdout
+    assert_eq!(
+        loaded.stdout,
+        "Nothing was loaded\n3 rows read: 3 not loaded\n"
     );
-    assert_eq!(node.count("a").await, 3);
+    assert_eq!(node.count("a").await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

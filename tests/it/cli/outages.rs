@@ -93,7 +93,7 @@ async fn a_backup_reports_progress_and_continues_after_an_outage() {
         let says = |text: &str| {
             wait::until_blocking(text, || {
                 let said = fs::read_to_string(&log).unwrap();
-                said.contains(text).then_some(()).ok_or(said)
+                said.contains(text).ok_or(said)
             });
         };
         says("KiB received");

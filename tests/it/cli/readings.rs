@@ -149,11 +149,14 @@ fn incomplete_and_inexact_lists_fail_and_an_outage_is_retried() {
     let line = "{\"tenant\":\"a\",\"id\":\"1\"}\n";
     assert_eq!(output(&url, "readings a --format ndjson"), line.repeat(2));
     let last = targets.try_iter().last().expect("a request");
-    assert!(last.ends_with("limit=10000&cursor=y"), "{last}");
+    assert!(
+        last.ends_with("limit=10000&consistency=strong&cursor=y"),
+        "{last}"
+    );
     let tenants = json!({"tenants": [], "exact": false});
     let (url, _) = scripted(vec![problem(404), (200, tenants)]);
-    let older = "no lists of readings yet";
-    assert_eq!(failure(&url, "readings a --format csv", older), "");
+    let hidden = "a proxy hides the path";
+    assert_eq!(failure(&url, "readings a --format csv", hidden), "");
     failure(&url, "readings", "is not exact");
 }
 
@@ -205,7 +208,7 @@ fn a_row_without_an_id_or_with_an_unknown_field_is_invalid() {
     );
     let load = format!("load --readings {path}");
     failure(node.url(), &load, "line 2: field \"dimension\" is unknown");
-    assert_eq!(output(node.url(), "readings --format ndjson"), rows(&[0]));
+    assert_eq!(output(node.url(), "readings --format ndjson"), "");
     let why = "line 3: the reading has no id";
     failure(node.url(), &format!("{load} --skip-invalid"), why);
     assert_eq!(

@@ -347,6 +347,27 @@ fn purge_succeeds_only_if_every_counter_began_and_ended() {
     }
 }
 
+#[test]
+fn purge_is_repeated_while_fewer_partitions_lack_space() {
+    for (lacking, rounds) in [(&[2, 1, 0][..], 3), (&[2, 2], 2), (&[0], 1)] {
+        let fake = server(move |_, before| {
+            let counters = [0, 1].map(|partition| {
+                let lacks_space = partition < lacking[before];
+                json!({
+                    "name": "c1", "partition": partition, "running": false, "keys_left": 0,
+                    "problem": lacks_space.then_some("no room"), "lacks_space": lacks_space,
+                })
+            });
+            ok(&json!({"running": false, "counters": counters}))
+        });
+        match lacking.last() {
+            Some(0) => drop(User::of(&fake.url).types("purge", "")),
+            _ => drop(User::of(&fake.url).fails("purge", "did not purge: no room")),
+        }
+        assert_eq!(fake.requests.lock().len(), rounds);
+    }
+}
+
 /// The responses are a real node's. They are replayed, so that the restart is always in time.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_fails_a_purge_of_readings() {
@@ -366,17 +387,13 @@ async fn a_restart_fails_a_purge_of_readings() {
 }
 
 #[test]
-fn an_older_service_fails_a_purge_of_readings() {
-    let fake = server(|_, _| answer("400 Bad Request", "", ""));
-    User::of(&fake.url).fails("purge --readings", "upgrade it");
-}
-
-#[test]
-fn an_older_service_is_named() {
+fn a_hidden_path_is_named() {
     let fake = server(|_, _| answer("404 Not Found", "", ""));
     for line in ["void a 1", "purge"] {
-        User::of(&fake.url).fails(line, "upgrade it");
+        User::of(&fake.url).fails(line, "a proxy hides the path");
     }
+    // Release 0.10 lacks the look-up.
+    User::of(&fake.url).fails("void a 1", "upgrade it");
 }
 
 #[test]

@@ -17,7 +17,11 @@ pub(super) fn fill(node: &Node, events: impl IntoIterator<Item = (impl AsRef<str
         json!({"tenant": tenant.as_ref(), "id": id, "time": time}).to_string() + "\n"
     });
     let (_dir, path) = file("events", lines.collect::<String>());
-    let loaded = load(node.url(), &["--time-column", "time"], &path);
+    let loaded = load(
+        node.url(),
+        &["--time-column", "time", "--distinct-tenants"],
+        &path,
+    );
     assert!(loaded.status.success(), "{}", loaded.stderr);
 }
 

@@ -3,7 +3,7 @@
 //! Invariant: amounts keep their digits and stay numbers, dimensions stay text, and no total is
 //! printed twice.
 
-use headcount_client::{Client, MeterRequest, PublicClient, Ranking, ReadError, Reading};
+use headcount_client::{Client, MeterParams, PublicClient, ReadError, Reading, UsageParams};
 use serde_json::{Value, json};
 
 use super::export::{at, failure, output, parsed, problem, scripted};
@@ -167,7 +167,7 @@ fn mistakes_and_incomplete_answers_fail() {
         "usage --meter m --measure new",
         "sum, count, max, latest, distinct or digest",
     );
-    failure(&url, "usage a --meter m", "upgrade the service");
+    failure(&url, "usage a --meter m", "a proxy hides the path");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -327,10 +327,9 @@ async fn distinct_counts_equal_the_batching_clients() {
     let flags = "--from 2025-05-01 --meter cost --measure distinct --of model --json";
     let printed = parsed(&output(node.url(), &format!("usage a {flags}")));
     let client = Client::new(node.url()).expect("a URL");
-    let mut request = MeterRequest::default();
-    (request.meter, request.period.from) = ("cost".into(), "2025-05-01".into());
-    let one = client.distinct_meter("a", &request, "model").await;
-    let mut run = client.distinct_meter_by_tenant("", Some("2"), &request, "model");
+    let params = MeterParams::new("cost", UsageParams::new("2025-05-01")).distinct("model");
+    let one = client.meter_with("a", &params).await;
+    let mut run = client.meter_by_tenant_with("", Some("2"), &params);
     let all = run.next_page().await.expect("exact").expect("a page");
     assert_eq!(json!(one.expect("exact").total), printed["total"]);
     assert_eq!(json!([all.len(), all[0].total]), json!([1, "2"]));
@@ -377,12 +376,10 @@ async fn rankings_and_totals_are_printed_in_each_format() {
 #[test]
 fn a_refused_ranking_or_total_is_explained_without_a_retry() {
     let too_large = json!({"type": "urn:headcount:problem:scan-too-large", "detail": "too slow"});
-    let unknown = json!({"detail": "Unknown parameter \"top\"."});
     for (flags, answer, why) in [
         ("--top 1", (400, too_large.clone()), "too slow"),
         ("--total", (400, too_large), "too slow"),
-        ("--top 1", (400, unknown), "no rankings yet"),
-        ("--total", problem(404), "no totals yet"),
+        ("--total", problem(404), "a proxy hides the path"),
     ] {
         let (url, targets) = scripted(vec![answer; 2]);
         let printed = failure(&url, &format!("usage --meter cost {flags}"), why);
@@ -399,26 +396,22 @@ async fn the_client_ranks_and_totals_its_own_writes() {
         let added = client.add_reading(reading.dimension("user", user));
         added.await.expect("queued");
     }
-    let mut request = MeterRequest {
-        meter: "cost".into(),
-        ..MeterRequest::default()
-    };
-    request.period.from = "2025-05-01".into();
-    let first = Ranking::top(1);
-    for (ranking, winner) in [(&first, "b"), (&Ranking::top(1).distinct("user"), "a/1")] {
-        let page = client.top_tenants("", None, &request, ranking).await;
-        let rows = page.expect("exact").tenants;
+    let period = UsageParams::new("2025-05-01");
+    let first = MeterParams::new("cost", period.clone()).top(1);
+    for (ranking, winner) in [(&first, "b"), (&first.clone().distinct("user"), "a/1")] {
+        let mut pages = client.meter_by_tenant_with("", None, ranking);
+        let rows = pages.next_page().await.expect("exact").expect("a page");
         assert_eq!((rows.len(), rows[0].tenant.as_str()), (1, winner));
     }
-    request.by = vec!["user".into()];
-    let usage = client.top_groups("a/1", &request, &first).await;
+    let first = first.by("user");
+    let usage = client.meter_with("a/1", &first).await;
     let groups = usage.expect("exact").groups;
     assert_eq!((groups.len(), groups[0].total.as_deref()), (1, Some("2")));
-    let total = client.meter_total("", &request, Some(1)).await;
+    let total = client.meter_total_with("", &first).await;
     let groups = total.expect("exact").groups;
     assert_eq!((groups.len(), groups[0].total.as_deref()), (1, Some("7")));
-    request.period.consistency = Some("eventual".into());
+    let eventual = MeterParams::new("cost", period.consistency("eventual")).by("user");
     let reader = Client::new(node.url()).expect("a URL");
-    let total = reader.meter_total("a", &request, None).await;
+    let total = reader.meter_total_with("a", &eventual).await;
     assert!(matches!(total, Err(ReadError::Inexact(total)) if total.total == "3"));
 }

@@ -62,6 +62,23 @@ fn an_unknown_id_or_one_of_the_other_kind_stops_the_whole_void() {
 }
 
 #[test]
+fn an_id_with_too_many_meters_for_one_answer_is_checked_in_all_of_them() {
+    let node = Node::start(&["--body-bytes-max=1MiB", "--bodies-bytes-max=8MiB"]);
+    let user = User::of(node.url());
+    let sixteen = |number| Value::from_iter((0..16).map(|at| (format!("m{number:060}{at:02}"), 1)));
+    let rows = (0..2_500).map(|number| reading("wide", 0, &sixteen(number)));
+    let last = json!({"tenant": "a", "id": "wide", "time": APRIL, "values": {"z": 1}});
+    let rows = format!("{}{last}\n", String::from_iter(rows));
+    user.types("load --readings --batch-items 500", &rows);
+    let in_may = format!("id,at\nwide,{MAY}\n");
+    let line = "void --readings --tenant a --time-column at";
+    let refused = user.run(line.split(' '), &in_may);
+    assert!(refused.stderr.contains("1 of \"z\" at"), "{refused:?}");
+    let voided = user.ok("void --readings a wide");
+    assert!(voided.starts_with("1 voided (m0") && voided.ends_with("and more)\n"));
+}
+
+#[test]
 fn a_key_that_may_not_read_learns_nothing_and_voids_only_unchecked() {
     let data = tempfile::tempdir().expect("a directory");
     let keys = ["admin", "delete", "read"].map(|of| keys::add(data.path(), of, &["--scope", of]));

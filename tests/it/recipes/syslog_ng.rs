@@ -20,8 +20,8 @@ use super::block;
 use super::nginx::Proxy;
 use crate::node::{ApiResponse, Node, free_address};
 use crate::security::keys::add;
-use headcount_testkit::reaper;
 use headcount_testkit::wait::{TEST_TIMEOUT, until};
+use headcount_testkit::{process, reaper};
 
 const PAGE: &str = include_str!("../../../docs/guides/shippers.md");
 
@@ -68,9 +68,8 @@ impl Shipper {
         let config = "@version: 3.38\noptions { time-reopen(1); };\n".to_owned() + &edit(recipe);
         fs::write(self.path("cfgfile"), config).expect("written");
         let mut command = Command::new("sh");
-        // This directory is in that of all builds, beside the tools.
-        let tool = concat!(env!("CARGO_TARGET_TMPDIR"), "/../tools/syslog-ng/run");
-        command.args([tool, "--foreground", "--no-caps"]);
+        command.arg(process::builds().join("tools/syslog-ng/run"));
+        command.args(["--foreground", "--no-caps"]);
         for flag in ["cfgfile", "persist-file", "pidfile", "control"] {
             command.arg(format!("--{flag}")).arg(self.path(flag));
         }
@@ -113,7 +112,7 @@ async fn counts(node: &Node, key: &str, ids: u32) {
     let path = "/items/acme/usage?from=2025-05-01T12:00Z&to=2025-05-01T12:15Z";
     until(&format!("{ids} shipped lines"), async || {
         let total = get(node, key, path).await["total"].clone();
-        (total == ids).then_some(()).ok_or(total)
+        (total == ids).ok_or(total)
     })
     .await;
 }

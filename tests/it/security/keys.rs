@@ -155,7 +155,7 @@ async fn each_route_answers_the_keys_that_have_its_scope() {
     let node = Node::start_in(&data_dir, &["--log", "trace"]);
     wait::until("an expired key", async || {
         let refused = ask(&node, Method::GET, "/tenants", &keys[2]).await;
-        (refused.status == 401).then_some(()).ok_or(refused.text)
+        (refused.status == 401).ok_or(refused.text)
     })
     .await;
     for (method, path, expected) in ANSWERS {
@@ -210,7 +210,7 @@ async fn a_key_lists_only_its_tenants() {
     let key = add(node.data_dir(), "some", &some);
     wait::until("a locked service", async || {
         let open = node.get("/tenants").await;
-        (open.status == 401).then_some(()).ok_or(open.text)
+        (open.status == 401).ok_or(open.text)
     })
     .await;
     let (mut listed, mut cursor) = (Vec::new(), String::new());
@@ -244,16 +244,14 @@ async fn a_key_lists_only_its_tenants() {
     run(&["key", "revoke", "some", "--data-dir", &dir]);
     wait::until("a revoked key", async || {
         let refused = ask(&node, Method::GET, "/tenants", &key).await;
-        (refused.status == 401).then_some(()).ok_or(refused.text)
+        (refused.status == 401).ok_or(refused.text)
     })
     .await;
     // What is damaged opens nothing.
     std::fs::write(node.data_dir().join("KEYS"), "{").expect("written");
     wait::until("a damaged file that was noticed", async || {
         let log = node.log();
-        log.contains("API keys not reloaded")
-            .then_some(())
-            .ok_or(log)
+        log.contains("API keys not reloaded").ok_or(log)
     })
     .await;
     assert_eq!(node.get("/tenants").await.status, 401);

@@ -37,7 +37,7 @@ async fn connections_without_a_key_give_way_to_one_with_a_key() {
     let _strangers: Vec<_> = (0..7).map(stranger).collect();
     wait::until("a connection for the key", async || {
         let posted = post(&node, &key, 1).await;
-        (posted.status == 200).then_some(()).ok_or(posted.text)
+        (posted.status == 200).ok_or(posted.text)
     })
     .await;
     known
@@ -142,7 +142,7 @@ fn a_revoked_key_keeps_no_connection() {
         &dir.path().display().to_string(),
     ]);
     wait::until_blocking("the end of the connection", || {
-        probe_closes().then_some(()).ok_or("kept alive")
+        probe_closes().ok_or("kept alive")
     });
 }
 
@@ -157,7 +157,7 @@ async fn a_body_that_arrives_after_its_key_was_revoked_does_not_count() {
     run(&["key", "revoke", "stolen", "--data-dir", &dir]);
     wait::until("a revoked key", async || {
         let refused = post(&node, &key, 1).await;
-        (refused.status == 401).then_some(()).ok_or(refused.text)
+        (refused.status == 401).ok_or(refused.text)
     })
     .await;
     write!(held, "{:100}", r#"{"id":"5","tenant":"asd"}"#).expect("sent");

@@ -78,7 +78,7 @@ async fn a_certificate_outside_its_validity_period_is_not_reloaded() {
         certificate.renew_for(years);
         wait::until("the fault in the log", async || {
             let log = node.log();
-            log.contains(fault).then_some(()).ok_or(log)
+            log.contains(fault).ok_or(log)
         })
         .await;
         assert_eq!(status(&client, node.url()).await, Ok(200));
@@ -109,7 +109,7 @@ async fn certificate_expiry_is_reported_until_renewal() {
             let answer = plain.get(format!("http://{probes}/metrics")).send().await;
             let text = answer.expect("an answer").text().await.expect("a text");
             let is_there = text.contains(&format!("\n{METRIC} {end_s}\n"));
-            is_there.then_some(()).ok_or(text)
+            is_there.ok_or(text)
         })
         .await;
     };
@@ -140,9 +140,7 @@ async fn certificate_expiry_is_reported_until_renewal() {
     certificate.renew_by(&authority("issuer", 1_000_000_000), "");
     wait::until("the refusal in the log", async || {
         let log = node.log();
-        log.contains("or that of its issuer")
-            .then_some(())
-            .ok_or(log)
+        log.contains("or that of its issuer").ok_or(log)
     })
     .await;
     ends_at(soon).await;
@@ -165,7 +163,7 @@ async fn an_expired_cross_signature_is_not_an_expired_certificate() {
         if cross_signed_until_s < now_s {
             wait::until("a warning", async || {
                 let log = node.log();
-                log.contains("cross-signature").then_some(()).ok_or(log)
+                log.contains("cross-signature").ok_or(log)
             })
             .await;
         }
@@ -219,9 +217,7 @@ async fn the_key_of_a_certificate_is_not_logged_even_if_it_is_damaged() {
     fs::write(certificate.key(), damaged).expect("written");
     wait::until("the fault in the log", async || {
         let log = node.log();
-        log.contains("certificate not reloaded")
-            .then_some(())
-            .ok_or(log)
+        log.contains("certificate not reloaded").ok_or(log)
     })
     .await;
     let refused = run(&[&["serve", "--listen=127.0.0.1:0"], &flags[..]].concat());
@@ -237,7 +233,7 @@ async fn the_key_of_a_certificate_is_not_logged_even_if_it_is_damaged() {
 fn what_openssl_makes_is_used_or_refused_with_its_cause() {
     let dir = tempfile::tempdir().expect("a directory");
     let sh = |script: &str| docs::try_run(&format!("cd {}; {script}", dir.path().display()));
-    let documented = &docs::commands("## TLS")[0];
+    let documented = &docs::commands("## Certificates")[0];
     let serve = "timeout 60 headcount serve --listen 127.0.0.1:0 --log-format text \
                  --tls-cert-file cert.pem --tls-key-file";
     let encrypted = "tls-key-file: the key is encrypted";

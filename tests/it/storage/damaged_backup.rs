@@ -191,7 +191,8 @@ async fn a_directory_and_a_single_file_are_verified_and_salvaged() {
     for (backup, file) in [("backup", run), ("file", dir.join("file"))] {
         let verify = format!("verify --data-dir {backup}");
         assert_output(dir, &verify, 0, "400 items: all counts agree");
-        flip(&file, length(&file) / 2);
+        // The lines follow the keys, and take about half of the file.
+        flip(&file, length(&file) * 2 / 3);
         assert_output(dir, &verify, 1, "1 place is damaged");
         let to = format!("of-{backup}");
         assert_output(

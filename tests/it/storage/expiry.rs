@@ -125,6 +125,10 @@ async fn a_horizon_in_only_some_partitions_holds_and_is_completed() {
     }
     let mixed = start(dir, "mixed");
     assert_expired(&mixed).await;
+    let counters = mixed.get("/counters").await.json;
+    for partition in 0..3 {
+        assert_eq!(counters["counters"][partition]["expired_before"], HORIZON);
+    }
     assert_eq!(texts_in(mixed.data_dir(), &TEXTS), TEXTS);
     expire(&mixed, 0, "");
     assert_purged(&mixed).await;

@@ -1,7 +1,7 @@
 //! Copies of a backup off the machine, and the age of the last backup.
 //!
-//! Invariant: the recipe is that of docs/operating/backup.md, with the real restic and a local
-//! repository.
+//! Invariant: the recipes are those of docs/operating/production.md and docs/operating/backup.md,
+//! with the real restic and a local repository.
 
 use std::fs;
 use std::path::Path;
@@ -13,12 +13,19 @@ use crate::node::{Node, items, run};
 use headcount_runtime::clock::now_ms;
 use headcount_testkit::docs;
 
-/// The manual's blocks of commands: settings, copy, retag and restore.
-fn recipe() -> [String; 4] {
-    let blocks = docs::blocks("## A copy somewhere else", "sh");
-    let [settings, copy, restore]: [String; 3] = blocks.try_into().expect("three blocks");
-    let retag = docs::blocks("## Tag earlier restic copies", "sh").concat();
-    [settings, copy, retag, restore]
+/// The manual's blocks of commands: settings, copy and restore.
+fn recipe() -> [String; 3] {
+    [
+        "## A copy somewhere else",
+        "## Back up",
+        "## Restore a service",
+    ]
+    .map(only_block)
+}
+
+fn only_block(heading: &str) -> String {
+    let [block] = docs::blocks(heading, "sh").try_into().expect("one block");
+    block
 }
 
 /// Runs commands of the recipe with all paths below `root`. Returns their output.
@@ -32,8 +39,10 @@ fn follow(root: &str, commands: &str) -> String {
         .replace("/etc/headcount/restic-password", &password)
         .replace("/restored", &format!("{root}/restored"))
         .replace("/backups/", &format!("{root}/machine/backups/"))
-        .replace("/var/lib/headcount/data", &format!("{root}/machine/data"));
-    let script = format!("export RESTIC_CACHE_DIR={root}/cache\n{script}");
+        .replace("/var/lib/headcount", &format!("{root}/machine"))
+        .replace("sudo -u headcount ", "")
+        .replace("chown -R headcount:", "chown -R $(id -u)");
+    let script = format!("cd {root}; export RESTIC_CACHE_DIR={root}/cache TMPDIR={root}\n{script}");
     let ran = docs::try_run(&script).unwrap_or_else(|told| panic!("{script}\n{told}"));
     ran.stdout
 }
@@ -51,23 +60,23 @@ async fn a_lost_machine_is_restored_with_its_keys_from_a_shared_restic_repositor
     let dir = tempfile::tempdir().expect("a directory");
     let root = &dir.path().display().to_string();
     let data_dir = format!("{root}/machine/data");
-    let [_, copy, retag, restore] = recipe();
+    let [_, copy, restore] = recipe();
     // Some releases of restic always keep the oldest copy, and all keep the last one of an hour.
     let at = |minute, host| format!("restic backup --time '2025-05-01 10:0{minute}:00' -H {host}");
     let copy_at = |minute, host| copy.replace("restic backup", &at(minute, host));
     let run_and_lose_machine = |commands: &str| {
         let (node, exports) = start_with_key(&data_dir);
+        fs::create_dir(dir.path().join("machine/books")).expect("made");
         follow(root, &format!("{exports}{commands}"));
         drop(node);
         fs::remove_dir_all(dir.path().join("machine")).expect("removed");
         exports
     };
-    let earlier = [(0, "production-1"), (1, "production-1"), (1, "unrelated")]
-        .map(|(minute, host)| at(minute, host) + " --tag headcount /backups/headcount\n");
     let exports = run_and_lose_machine(&format!(
-        "headcount add acme ann bob\n{}{}{retag}",
+        "headcount add acme ann bob\n{}{}{} --tag headcount /backups/headcount\n",
+        copy_at(0, "production-1"),
         copy_at(2, "production-1"),
-        earlier.concat()
+        at(1, "unrelated")
     ));
     // Another service, with the same paths, makes the latest copy.
     run_and_lose_machine(&copy_at(3, "staging").replace("-production", "-staging"));
@@ -92,6 +101,71 @@ async fn a_lost_machine_is_restored_with_its_keys_from_a_shared_restic_repositor
         .collect();
     hosts.sort_unstable();
     assert_eq!(hosts, ["production-2", "staging", "unrelated"]);
+}
+
+const MAY: &str = "headcount close /var/lib/headcount/books --meter tokens --from 2025-05-01 \
+                   --to 2025-06-01";
+
+/// Posts a reading of `acme` with the key of the manual's application.
+fn post(id: &str, revision: u32, day: &str, tokens: u32) -> String {
+    format!(
+        "echo 'id,time,tokens\n{id},2025-{day}T00:00:00Z,{tokens}' > row.csv
+         HEADCOUNT_KEY=$(cat app.key) headcount load row.csv --tenant acme --id-column id \
+         --time-column time --value-column tokens --revision {revision}\n"
+    )
+}
+
+/// Starts a service with the manual's `keys-file`. Returns it with a line that points commands at
+/// it, with the billing job's key.
+fn start_as_documented(root: &str) -> (Node, String) {
+    let setting = &docs::blocks("## API keys", "ini")[0];
+    let file = setting.trim().strip_prefix("HEADCOUNT_KEYS_FILE=");
+    let file = file.expect("the setting");
+    let file = file.replace("/var/lib/headcount", &format!("{root}/machine"));
+    let node = Node::start_in(
+        &Path::new(root).join("machine/data"),
+        &["--keys-file", &file],
+    );
+    let url = node.url();
+    let exports = format!("export HEADCOUNT_URL={url} HEADCOUNT_KEY=$(cat billing.key)\n");
+    (node, exports)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_path_to_production_ends_with_a_restore_of_data_keys_and_books() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let root = &dir.path().display().to_string();
+    let [_, copy, restore] = recipe();
+    let keys = only_block("## API keys");
+    follow(root, &keys);
+    let (node, exports) = start_as_documented(root);
+    let checks = only_block("## Health checks");
+    let (may, june) = (post("a", 0, "05-14", 800), post("b", 0, "06-03", 70));
+    let before_upgrade = only_block("## Before an upgrade");
+    follow(
+        root,
+        &format!("{exports}{checks}{may}{MAY}\n{june}{copy}{before_upgrade}"),
+    );
+
+    // The drill reads the copy, which lacks this reading.
+    let (later, drill) = (post("c", 0, "06-04", 5), only_block("## A restore drill"));
+    follow(root, &format!("{exports}{later}"));
+    let stop = "trap 'kill $! 2>/dev/null || :' EXIT\n";
+    let drilled = follow(root, &format!("{exports}{stop}{drill}test ! -e $drill"));
+    assert!(drilled.contains("acme  tokens  70  1 reading"), "{drilled}");
+
+    drop(node);
+    fs::remove_dir_all(dir.path().join("machine")).expect("removed");
+    follow(root, &restore);
+    let (node, exports) = start_as_documented(root);
+    assert_eq!(node.get("/items/acme/count").await.status, 401);
+    // Only the books know that May was billed with 800.
+    let correction = post("a", 1, "05-14", 500);
+    let close = "headcount close /var/lib/headcount/books --from 2025-06-01 --to 2025-07-01";
+    let closed = follow(root, &format!("{exports}{later}{correction}{close}"));
+    assert!(closed.contains("acme  tokens  75  2 readings"), "{closed}");
+    assert!(closed.contains("2025-06-01  -300"), "{closed}");
+    follow(root, &format!("{exports}{copy}"));
 }
 
 /// The time of the last backup by the metric, which `status` must tell too.

@@ -55,7 +55,7 @@ async fn paused_backup(dir: &Path) -> (Node, Process) {
             .map_err(drop)?
             .flatten();
         let is_there = files.any(|file| file.file_name().to_string_lossy().starts_with("run-"));
-        is_there.then_some(()).ok_or(())
+        is_there.ok_or(())
     });
     backup.pause();
     (node, backup)
@@ -121,7 +121,7 @@ async fn a_backup_that_is_killed_before_its_partitions_fit_is_restored_only_on_r
     // The repeat takes as long as the first pass.
     pad(&node, "more").await;
     backup.resume();
-    wait::until_blocking("a repeat", || torn.exists().then_some(()).ok_or(()));
+    wait::until_blocking("a repeat", || torn.exists().ok_or(()));
     backup.kill();
     let (restore, refusal) = (
         "restore --from all --data-dir torn",

@@ -479,6 +479,40 @@ async fn stored_horizons_and_stubs_still_reject_retries_and_accept_corrections()
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_first_versions_are_found_by_retries_corrections_and_voids() {
+    async fn totals(node: &Node, meter: &str) -> String {
+        let path = format!("/meters/{meter}?from=2025-05-01&to=2025-05-03");
+        let page = node.get(&path).await.json;
+        let tenants = page["tenants"].as_array().expect("a list").iter();
+        Vec::from_iter(tenants.filter_map(|tenant| tenant["total"].as_str())).join(" ")
+    }
+    let mut service = Upgraded::from("first-versions", "whole.backup");
+    let tokens = "178066 20 22 24 14 14 16 32 34 36 38";
+    assert_eq!(totals(&service.node, "tokens").await, tokens);
+    // Two retries with a later time, and two corrections.
+    let readings = [
+        ("busy", 300, 0),
+        ("s7", 1, 0),
+        ("busy", 500, 1),
+        ("s8", 0, 1),
+    ];
+    let readings = readings.map(|(tenant, id, revision)| {
+        json!({
+            "tenant": tenant, "id": id, "revision": revision,
+            "time": "2025-05-02T12:00:00Z", "values": {"tokens": 7},
+        })
+    });
+    post(&service.node, "/readings", json!(readings)).await;
+    let void = json!({"tenant": "busy", "id": 100});
+    post(&service.node, "/readings/voids", void).await;
+    service.run("purge --readings");
+    service.crash_and_verify();
+    let tokens = "177572 20 22 24 14 14 16 32 34 25 38";
+    assert_eq!(totals(&service.node, "tokens").await, tokens);
+    assert_eq!(totals(&service.node, "calls").await, "598");
+}
+
 /// Asserts the horizon, one stub, and the `tokens` of `acme` from the horizon on.
 async fn assert_expired(node: &Node, horizon: &str, tokens: u64) {
     assert_eq!(node.get("/expire").await.json["expired_before"], horizon);

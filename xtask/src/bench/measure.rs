@@ -3,11 +3,9 @@
 //! Invariant: the same work has the same items per request, connections and tenants for every
 //! contender.
 
-use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -20,8 +18,8 @@ use super::processes::{result, start};
 use super::resources::{cpu_seconds, disk_bytes, peak_bytes, wait_until_idle};
 use super::results::{Results, summary};
 use super::servers::{Server, Target};
+use super::setup::{Tools, create, remove};
 use crate::cluster::{Cluster, Size};
-use crate::workspace::Workspace;
 
 /// Items in a body that fills a store before it is backed up.
 const FILLING_ITEMS: u32 = 1_000;
@@ -67,27 +65,6 @@ impl Shared {
             counters,
         }
     }
-}
-
-/// The programs, and what all measurements share.
-#[derive(Debug)]
-pub struct Tools {
-    /// The checkout.
-    pub workspace: Workspace,
-    /// The Headcount program, which also makes the load on itself.
-    pub headcount: PathBuf,
-    /// The program of the packages.
-    pub package: PathBuf,
-    /// The program of the contenders, which also makes the load on Valkey and Kvrocks.
-    pub contenders: PathBuf,
-    /// The directory of the programs of Valkey and Kvrocks.
-    pub installed: PathBuf,
-    /// Directory for files of the measurements.
-    pub scratch: PathBuf,
-    /// Duration of each measurement of a rate.
-    pub seconds: f64,
-    /// Set when everything must stop.
-    pub stop: Arc<AtomicBool>,
 }
 
 impl Tools {
@@ -395,23 +372,4 @@ impl Tools {
     fn result(&self, command: Command) -> Result<Value, String> {
         result(start(command, &self.scratch), LIMIT, &self.stop)
     }
-}
-
-/// Creates a directory and its parents, unless it exists.
-///
-/// # Errors
-/// The operating system refuses.
-pub fn create(dir: &Path) -> Result<(), String> {
-    fs::create_dir_all(dir).map_err(|why| format!("can't make {}: {why}", dir.display()))
-}
-
-/// Removes a directory and its contents, if it exists.
-///
-/// # Errors
-/// The operating system refuses.
-pub fn remove(dir: &Path) -> Result<(), String> {
-    if !dir.exists() {
-        return Ok(());
-    }
-    fs::remove_dir_all(dir).map_err(|why| format!("can't remove {}: {why}", dir.display()))
 }

@@ -17,6 +17,7 @@ mod report;
 mod resources;
 mod results;
 mod servers;
+mod setup;
 mod tables;
 
 use std::env;
@@ -28,15 +29,17 @@ use std::time::Instant;
 use clap::Args;
 use headcount_testkit::broker_node;
 
-use crate::workspace::{BUILD_LIMIT, Workspace, output, run as run_command, stop_signal};
+use crate::workspace::{
+    BUILD_LIMIT, PUBLISHED_RESULTS, Workspace, output, run as run_command, stop_signal,
+};
 use crate::{pgo, tools};
-use measure::{Shared, Tools, create, remove};
+use measure::Shared;
 use plan::{Plan, Run, Scale};
 use processes::check;
 use results::Results;
+use setup::{Tools, create, remove};
 
-/// The directory of the published report, and the names of its files.
-const REPORT: &str = "docs/reports";
+/// The names of a run's files.
 const RESULTS: &str = "results.json";
 const MARKDOWN: &str = "RESULTS.md";
 
@@ -66,7 +69,7 @@ pub struct Options {
     #[arg(long)]
     full: bool,
     /// Also what no page shows, such as the engine with a billion items
-    #[arg(long, alias = "billion")]
+    #[arg(long)]
     extra: bool,
     /// Measure only these rows, which xtask/src/bench/plan.toml defines
     #[arg(long, value_name = "ROW,…", value_delimiter = ',')]
@@ -167,7 +170,7 @@ fn show(
     options: &Options,
     mut results: Results,
 ) -> Result<(), String> {
-    let path = workspace.root.join(REPORT).join(RESULTS);
+    let path = workspace.root.join(PUBLISHED_RESULTS);
     if options.publish {
         results = Results::read(&path)?.updated(results);
     } else if !options.rows.is_empty() {
@@ -212,7 +215,7 @@ fn render(workspace: &Workspace, plan: &Plan, output: Option<&Path>) -> Result<(
     match output {
         Some(dir) => write_report(plan, &Results::read(&dir.join(RESULTS))?, dir),
         None => {
-            let results = Results::read(&workspace.root.join(REPORT).join(RESULTS))?;
+            let results = Results::read(&workspace.root.join(PUBLISHED_RESULTS))?;
             publish(workspace, plan, &results)
         }
     }
@@ -328,9 +331,7 @@ fn published(
     plan: &Plan,
     results: &Results,
 ) -> Result<Vec<(PathBuf, String)>, String> {
-    let report = root.join(REPORT).join(MARKDOWN);
     let mut files = vec![
-        (report, report::markdown(plan, results)),
         (root.join(PLOT), plot::svg(plan.table(PLOTTED)?, results)?),
         (root.join(CHART), chart::svg(&plan.chart, results)?),
     ];
@@ -345,6 +346,7 @@ fn published(
 
 fn publish(workspace: &Workspace, plan: &Plan, results: &Results) -> Result<(), String> {
     let files = published(&workspace.root, plan, results)?;
+    workspace.write_report(MARKDOWN, &report::markdown(plan, results))?;
     files.iter().try_for_each(|(path, text)| write(path, text))
 }
 

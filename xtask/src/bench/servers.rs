@@ -9,10 +9,10 @@ use std::process::Command;
 use headcount_testkit::ports;
 use headcount_testkit::process::{self, Process};
 
-use super::measure::{Tools, create};
 use super::plan::{ASYNCHRONOUS, REPLICATED};
 use super::processes::{self, start};
 use super::resources::wait_until_idle;
+use super::setup::{Tools, create};
 
 const HEADCOUNT: &str = "serve --listen 127.0.0.1:0 --log warn";
 

@@ -3,6 +3,8 @@
 //! Invariant: it is pure; a page has only figures of the given results, and names a winner only
 //! if the lead exceeds the noise and holds in nearly every round.
 
+use std::collections::BTreeSet;
+
 use super::plan::{Line, Plan, Table};
 use super::results::{Results, Series, Summary, list_facts, summary};
 
@@ -52,12 +54,15 @@ pub fn fill(page: &str, plan: &Plan, results: &Results) -> Result<String, String
     Ok(filled)
 }
 
-/// The release, the machine and the versions of the contenders.
+/// The commits, the machine and the versions of the contenders.
 fn machine(results: &Results) -> String {
     let facts = list_facts(results.machine.iter());
-    let mut text = format!("The figures are for: {facts}.\n");
-    if !results.updates.is_empty() {
-        text += "[The report](../reports/RESULTS.md) names the tables that a later run measured.\n";
+    let mut text = format!(
+        "The figures are from commit `{}`, for: {facts}.\n",
+        results.commit
+    );
+    for later in BTreeSet::from_iter(results.updates.values()) {
+        text += &format!("Some rows are from {later}.\n");
     }
     text
 }
@@ -232,8 +237,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::bench::{REPORT, RESULTS, published};
-    use crate::workspace::Workspace;
+    use crate::bench::published;
+    use crate::workspace::{PUBLISHED_RESULTS, Workspace};
 
     fn plan() -> Plan {
         let table = r#"work = []
@@ -383,7 +388,7 @@ mod tests {
     #[test]
     fn the_pages_have_the_figures_of_the_committed_run() {
         let root = Workspace::find().expect("built here").root;
-        let results = Results::read(&root.join(REPORT).join(RESULTS)).expect("results");
+        let results = Results::read(&root.join(PUBLISHED_RESULTS)).expect("results");
         let plan = Plan::read().expect("a plan");
         for table in &plan.tables {
             // The first column's contender needs a figure, in any of its columns.

@@ -1,8 +1,8 @@
 //! The results of stages and mutants: recorded by every run, and used by `--resume` and
-//! `--minutes`. `cargo xtask checklist` publishes them.
+//! `--minutes`. `cargo xtask checklist` writes their report.
 //!
 //! Invariant: a pass stands for a new run only on code that was the same from its start to its
-//! end. Only `cargo xtask checklist` writes outside the build directory.
+//! end. Nothing is written outside the build directory.
 
 mod code;
 mod history;
@@ -25,12 +25,10 @@ use history::{Hashes, History, Resume};
 pub use history::{Outcome, Run, Subject};
 
 /// The runs of this checkout, in the build directory.
-const LOCAL: &str = "xtask/checklist.ndjson";
+const HISTORY: &str = "xtask/checklist.ndjson";
 
-/// The published runs, with which another checkout resumes.
-const PUBLISHED: &str = "docs/reports/checklist.ndjson";
-
-const PAGE: &str = "docs/reports/checklist.md";
+/// The name of the report.
+const PAGE: &str = "checklist.md";
 
 /// The options that spread a long run over several commands.
 #[derive(Debug, Default, Args)]
@@ -172,7 +170,7 @@ impl<'a> Checklist<'a> {
             commit: start.commit.clone(),
             hashes,
         };
-        let path = self.workspace.target.join(LOCAL);
+        let path = self.workspace.target.join(HISTORY);
         append(&path, &run).map_err(|why| format!("can't write {}: {why}", path.display()))
     }
 }
@@ -193,22 +191,19 @@ fn append(path: &Path, run: &Run) -> io::Result<()> {
 }
 
 fn read_history(workspace: &Workspace) -> Result<History, String> {
-    let mut lines = String::new();
-    for path in [workspace.root.join(PUBLISHED), workspace.target.join(LOCAL)] {
-        match fs::read(&path) {
-            Ok(bytes) => lines.extend([&String::from_utf8_lossy(&bytes), "\n"]),
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(why) => return Err(format!("can't read {}: {why}", path.display())),
-        }
+    let path = workspace.target.join(HISTORY);
+    match fs::read(&path) {
+        Ok(bytes) => Ok(History::parse(&String::from_utf8_lossy(&bytes))),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(History::default()),
+        Err(why) => Err(format!("can't read {}: {why}", path.display())),
     }
-    Ok(History::parse(&lines))
 }
 
-/// Runs `cargo xtask checklist`: writes the page, and the runs that the page shows.
+/// Runs `cargo xtask checklist`: writes the report of the recorded runs.
 ///
 /// # Errors
-/// A file can't be written, or an entry has not passed since its last change.
-pub fn publish(
+/// The report can't be written, or an entry has not passed since its last change.
+pub fn report(
     workspace: &Workspace,
     stages: &[impl Entry],
     mutants: &[impl Entry],
@@ -219,15 +214,7 @@ pub fn publish(
     let mutants = mutants.iter().map(|it| (it.subject(), hashes(&code, it)));
     let row = |(subject, hashes)| page::Row::new(&history, subject, &hashes);
     let rows = Vec::from_iter(stages.chain(mutants).map(row));
-    let mut lines = String::new();
-    for run in rows.iter().flat_map(page::Row::runs) {
-        lines += &serde_json::to_string(run).map_err(|why| why.to_string())?;
-        lines.push('\n');
-    }
-    for (path, text) in [(PUBLISHED, lines), (PAGE, page::markdown(&rows))] {
-        let written = fs::write(workspace.root.join(path), text);
-        written.map_err(|why| format!("can't write {path}: {why}"))?;
-    }
+    workspace.write_report(PAGE, &page::markdown(&rows))?;
     match rows.iter().filter(|row| row.is_open()).count() {
         0 => Ok(()),
         open => Err(format!(

@@ -28,11 +28,6 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// The runs that another checkout needs to resume, and to write the same row.
-    pub fn runs(&self) -> impl Iterator<Item = &'a Run> {
-        self.outdated.into_iter().chain(self.current.clone())
-    }
-
     /// Whether a release still waits for this subject.
     pub fn is_open(&self) -> bool {
         (self.current.last()).is_none_or(|run| run.outcome == Outcome::Failed)
@@ -100,12 +95,10 @@ pub fn markdown(rows: &[Row]) -> String {
     format!(
         "# The checklist of release {version}\n\n\
          `cargo xtask checklist` writes this page from the \
-         [recorded runs](../testing/README.md#long-runs). A row names the\n\
-         commit that it ran on. Later commits may have changed the docs, but no code that touches \
-         the row. A time includes the\nbuilds that the run needed, on {cores} cores. The \
-         [procedures](procedures.md), the [upgrade](upgrade.md), the\n\
-         [benchmarks](RESULTS.md) and the [long torture](../testing/README.md#torture) have their \
-         own reports.\n\n\
+         [recorded runs](../../docs/testing/README.md#long-runs).\n\
+         A row names the commit that it ran on. Later commits may have changed the docs, but no \
+         code that touches the row.\nA time includes the builds that the run needed, on {cores} \
+         cores.\n\n\
          ## Stages\n\n{}\n## Mutants\n\n{}",
         table(&stages, "stage", "passed"),
         table(&mutants, "mutant", "were found"),
@@ -155,7 +148,5 @@ mod tests {
         ] {
             assert!(page.lines().any(|it| it == line), "{line}\n{page}");
         }
-        let published = Vec::from_iter(rows[2].runs().map(|run| run.ended_ms));
-        assert_eq!(published, [3, 4]);
     }
 }

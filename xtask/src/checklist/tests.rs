@@ -39,7 +39,7 @@ impl Checkout {
             _directory: directory,
         };
         checkout.sh(
-            "git init -q; echo target > .gitignore; mkdir -p a b docs/reports
+            "git init -q; echo target > .gitignore; mkdir -p a b docs/performance
             echo 1 | tee a/x b/x README.md >/dev/null; commit",
         );
         checkout
@@ -83,7 +83,7 @@ fn docs_and_commits_keep_a_result_and_every_change_of_code_drops_it() {
     let checkout = Checkout::new();
     checkout.pass(STAGES[0], "");
     assert_eq!(checkout.left(None), "ab");
-    checkout.sh("touch a/notes.md docs/reports/results.json target/x; commit; echo 2 > README.md");
+    checkout.sh("touch a/notes.md docs/performance/peers.svg target/x; commit; echo 2 > README.md");
     assert_eq!(checkout.left(Some(Resume::Same)), "b");
     for change in ["echo 2 > b/x", "touch 'b/new é'", "rm b/x", "mv b/x b/y"] {
         checkout.sh(change);
@@ -134,15 +134,15 @@ fn an_entry_fits_by_its_last_duration_or_else_by_its_timeout() {
 }
 
 #[test]
-fn a_checkout_without_a_build_directory_resumes_from_the_published_runs() {
+fn the_report_is_in_the_build_directory_and_fails_while_an_entry_is_open() {
     let checkout = Checkout::new();
-    let publish = || publish(&checkout.workspace, &STAGES, &STAGES[..0]);
+    let workspace = &checkout.workspace;
+    let report = || report(workspace, &STAGES, &STAGES[..0]);
     checkout.pass(STAGES[0], "");
-    assert!(publish().is_err_and(|why| why.starts_with("1 entries")));
-    checkout.sh("commit; rm -r target");
-    assert_eq!(checkout.left(Some(Resume::Same)), "b");
+    assert!(report().is_err_and(|why| why.starts_with("1 entries")));
     checkout.pass(STAGES[1], "");
-    assert_eq!(publish(), Ok(()));
-    let page = fs::read_to_string(checkout.workspace.root.join(PAGE)).expect("a page");
+    assert_eq!(report(), Ok(()));
+    let page = fs::read_to_string(workspace.target.join("reports/checklist.md")).expect("a page");
     assert!(page.contains("2 of 2 stages passed") && !page.contains(", changed"));
+    assert_eq!(workspace.changed_paths(Some("HEAD")), Ok(Vec::new()));
 }

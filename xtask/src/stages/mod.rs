@@ -6,7 +6,6 @@
 mod run;
 
 use clap::Args;
-use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 
 use self::Level::{All, Check, Test};
 use crate::workspace::Workspace;
@@ -29,7 +28,8 @@ pub struct Options {
     #[arg(long, value_name = "COMMIT", conflicts_with_all = ["quick", "all", "only"])]
     changed: Option<Option<String>>,
     /// Run only these stages, of any level
-    #[arg(long, value_name = "STAGE,…", value_delimiter = ',', value_parser = names())]
+    #[arg(long, value_name = "STAGE,…", value_delimiter = ',',
+          value_parser = STAGES.map(|(name, ..)| name))]
     only: Vec<String>,
 }
 
@@ -92,16 +92,6 @@ const BROKER_4: &str = "rabbitmq-4";
 
 /// The stage that `--broker` does not change.
 const SYSTEM_BROKER_ONLY: &str = "kubernetes";
-
-/// Names of earlier releases, and the stages that have their tests.
-const ALIASES: [(&str, &str); 6] = [
-    ("lost-node", "cluster"),
-    ("slice", "cluster"),
-    ("cluster-rest", "cluster-all"),
-    ("cluster-variants", "cluster-all"),
-    ("rabbitmq-3", "cluster-all"),
-    ("rabbitmq-4", "cluster-all"),
-];
 
 /// A stage: its name, its level, and the tools that it needs beside a C compiler.
 type Stage = (&'static str, Level, &'static str);
@@ -170,16 +160,6 @@ const STAGES: [Stage; 39] = [
     ("packages", All, "actionlint http-clients"),
 ];
 
-/// Parses the name of a stage, or one of its aliases.
-fn names() -> impl TypedValueParser<Value = String> {
-    let aliases = ALIASES.map(|(alias, _)| PossibleValue::new(alias).hide(true));
-    let names = STAGES.map(|(name, ..)| PossibleValue::new(name));
-    PossibleValuesParser::new(names.into_iter().chain(aliases)).map(|name| {
-        let aliased = ALIASES.iter().find(|(alias, _)| *alias == name);
-        aliased.map_or(name, |(_, stage)| (*stage).to_owned())
-    })
-}
-
 /// Runs `cargo xtask test`.
 ///
 /// # Errors
@@ -188,7 +168,7 @@ pub fn test(workspace: &Workspace, options: &Options) -> Result<(), String> {
     let Some(base) = &options.changed else {
         return run(workspace, &options.how, |stage| options.chooses(stage));
     };
-    let paths = changed::paths(workspace, base.as_deref())?;
+    let paths = workspace.changed_paths(base.as_deref())?;
     if paths.is_empty() {
         return Err("nothing has changed; name an earlier commit, as in --changed=HEAD~1".into());
     }
@@ -311,14 +291,6 @@ mod tests {
             let mut shell = workspace.shell(script);
             let ran = headcount_testkit::process::run(shell.arg(default).env("BROKER", chosen), "");
             assert!(ran.stdout.ends_with(end), "{default}, {chosen}: {ran:?}");
-        }
-    }
-
-    #[test]
-    fn each_former_stage_still_selects_its_tests() {
-        for (alias, stage) in ALIASES {
-            let names = chosen(&["--only", alias]).into_iter().map(|stage| stage.0);
-            assert_eq!(Vec::from_iter(names), [stage]);
         }
     }
 

@@ -37,7 +37,7 @@ from ._types import (
     Usage,
 )
 
-__version__ = "0.10.0"
+__version__ = "0.11.0"
 __all__ = [
     "AsyncClient",
     "Bucket",

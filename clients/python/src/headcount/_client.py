@@ -15,12 +15,13 @@ import httpx
 from . import _ending, _meters, _reads
 from ._deadline import Deadline
 from ._default_spool import DefaultSpool
-from ._delivery import ReadingId, Row, VoidId, deliver, fail, failure, line, reading_row
+from ._delivery import ReadingId, VoidId, deliver, fail, failure, line, reading_row
 from ._names import text, texts
 from ._queue import Queue
 from ._readings import Amounts, amounts
 from ._reservations import AsyncBlock, Block, Reservation, settle_open
 from ._routes import Route
+from ._rows import Row
 from ._sender import Batching, Sender
 from ._session import with_one_token
 from ._spends import Spend
@@ -93,7 +94,7 @@ class _Base:
             max_pending: The number of unacknowledged items at which `add` waits, for at most `retry_for`.
             timeout: Seconds of silence after which an attempt fails. A read of usage gets a minute more.
             retry_for: Seconds for which a read is retried, and for which a flush, `close` or the exit waits for items.
-            strong: Whether reads also include what other clients have posted to other coordinators.
+            strong: Whether a majority of a cluster's counters must confirm each read.
             ssl_context: For a private certificate authority or a client certificate.
             spool: A folder that keeps items until they are delivered, so that they survive a crash too. Processes may
                 share it. Reads are then strong.
@@ -407,7 +408,8 @@ class Client(_Base):
         """Store a reading only if it fits 1 to 4 limits. A refusal is a result that is false.
 
         The spend is sent at once, without a flush, and retried for at most `deadline` seconds. Raises `SpendError`
-        if there is no decision. If the result or error has `may_count`, or the call is cancelled, void the id.
+        if there is no decision. If the result or error has `may_count`, or the call is cancelled, cancel the spend
+        by posting zeros at revision 1.
         """
         self._sender.check_open()
         return Spend(self._transport, _item(tenant, id, time), values, dimensions, limits).send(Deadline(deadline))
@@ -475,13 +477,7 @@ class Client(_Base):
 
     def horizon(self, *, deadline: float | None = None, flush: bool = True) -> datetime | None:
         """Return the time before which readings have expired, or None if none have."""
-        try:
-            return self._read(_meters.horizon(), Deadline(deadline), flush)
-        except RequestError as error:
-            # A release without the route expires nothing.
-            if error.status == 404 and not error.foreign:
-                return None
-            raise
+        return self._read(_meters.horizon(), Deadline(deadline), flush)
 
     def meters(self, tenant: Name, *, deadline: float | None = None, flush: bool = True) -> list[MeterNames]:
         """Return the meters of a tenant. A list that the service has cut short is inexact."""
@@ -778,7 +774,8 @@ class AsyncClient(_Base):
         """Store a reading only if it fits 1 to 4 limits. A refusal is a result that is false.
 
         The spend is sent at once, without a flush, and retried for at most `deadline` seconds. Raises `SpendError`
-        if there is no decision. If the result or error has `may_count`, or the call is cancelled, void the id.
+        if there is no decision. If the result or error has `may_count`, or the call is cancelled, cancel the spend
+        by posting zeros at revision 1.
         """
         self._sender.check_open()
         spend = Spend(self._transport, _item(tenant, id, time), values, dimensions, limits)
@@ -833,13 +830,7 @@ class AsyncClient(_Base):
 
     async def horizon(self, *, deadline: float | None = None, flush: bool = True) -> datetime | None:
         """Return the time before which readings have expired, or None if none have."""
-        try:
-            return await self._read(_meters.horizon(), Deadline(deadline), flush)
-        except RequestError as error:
-            # A release without the route expires nothing.
-            if error.status == 404 and not error.foreign:
-                return None
-            raise
+        return await self._read(_meters.horizon(), Deadline(deadline), flush)
 
     async def meters(self, tenant: Name, *, deadline: float | None = None, flush: bool = True) -> list[MeterNames]:
         """Return the meters of a tenant. A list that the service has cut short is inexact."""

@@ -13,17 +13,15 @@ from ._types import RequestError
 
 # How far the service lets a time be ahead of its clock.
 AHEAD_MAX_S = 86400
-# How the service refuses a later time. Older releases send only the text.
+# How the service refuses a later time.
 AHEAD_CODE = "time-ahead"
-AHEAD_TEXT = "ahead of the clock"
 # A greater Unix time is in a smaller unit.
 UNIX_SECONDS_MAX = 10**11
 
 
 def is_service_behind(at: datetime | str | None, error: RequestError) -> bool:
     """Return whether the service calls a time ahead that is not so by this machine's clock."""
-    is_called_ahead = AHEAD_TEXT in error.detail if error.code is None else error.code == AHEAD_CODE
-    if at is None or not is_called_ahead:
+    if at is None or error.code != AHEAD_CODE:
         return False
     try:
         return _unix_seconds(at) <= time.time() + AHEAD_MAX_S

@@ -12,10 +12,11 @@ from collections.abc import Callable, Iterable
 from datetime import datetime
 from json.encoder import encode_basestring_ascii as quote
 from time import monotonic, sleep
-from typing import NamedTuple, Union, cast
+from typing import NamedTuple, cast
 
 from ._clock import is_service_behind
 from ._readings import Amounts, Pairs
+from ._rows import EncodedReading, Row
 from ._transport import Doubt, Json, Transport, is_astray, iter_backoffs
 from ._types import Conflict, Failure, Item, Reading, RequestError
 
@@ -23,18 +24,6 @@ from ._types import Conflict, Failure, Item, Reading, RequestError
 BODY_BYTES_MAX = 1024 * 1024
 # A sieve halves no batch after this many refusals in a row.
 REFUSALS_MAX = 32
-
-
-class EncodedReading(NamedTuple):
-    """A reading is encoded once, and stays JSON until it is posted, also through a spool."""
-
-    time: datetime | str
-    line: str
-
-
-# An `Item` as a plain tuple, which is much cheaper to create. A time from a spool stays text, as it was written.
-# A reading has its `EncodedReading` in place of the time.
-Row = tuple[str, str, Union[datetime, str, EncodedReading, None]]
 
 
 class Result(NamedTuple):
@@ -117,13 +106,11 @@ def deliver(
                 # A traceback would keep all items in memory for as long as this error.
                 error.with_traceback(None)
                 is_forbidden = error.status == 403 and not error.foreign
-                # A release without readings must go on getting items and events.
-                lacks_path = error.status == 404 and not error.foreign and type(batch[0][2]) is EncodedReading
                 if sieve and sieve.blames_items(error):
                     if halves := sieve.halves(batch):
                         groups += [group[done + len(batch) :], *halves]
                         break
-                elif error.retryable or (once and not (is_forbidden or lacks_path) and error.status != 413):
+                elif error.retryable or (once and not is_forbidden and error.status != 413):
                     # The other items have waited as long as those that were retried.
                     return Result(refused, [row for rest in (group[done:], *groups) for row in rest], error)
                 if is_forbidden and (half := set(sorted({row[0] for row in batch})[1::2])):
@@ -161,16 +148,13 @@ def _deliver_from_memory(transport: Transport, rows: list[Row], size: int) -> Re
         again = Result([], blamed, error) if error else deliver(transport, blamed, size, sieve=Sieve(transport))
         refused = [it for it in refused if not is_astray(it[1])] + again.refused
         unsent, error = again.unsent + unsent, again.error
-    if unrouted := [it for it in refused if it[1].status == 404 and not it[1].foreign]:
-        refused = [it for it in refused if it[1].status != 404 or it[1].foreign]
-        unsent, error = [row for row, _ in unrouted] + unsent, error or unrouted[0][1]
     return Result(refused, unsent, error)
 
 
 def may_pass_later(row: Row, error: RequestError) -> bool:
     """Return whether a refusal may end with a change of the key, a firewall or the service's clock."""
     at = row[2].time if isinstance(row[2], EncodedReading) else row[2]
-    return error.status in (403, 404) or error.foreign or is_service_behind(at, error)
+    return error.status == 403 or error.foreign or is_service_behind(at, error)
 
 
 def fail(rows: Iterable[Row], error: RequestError) -> list[Failure]:

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from . import _records
 from ._default_spool import DefaultSpool
-from ._delivery import Row
+from ._rows import Row
 from ._spool import FILE_BYTES_MAX, REFUSED, Kind, OpenFile, kind_of, sync_path
 from ._types import RequestError, SpoolError
 

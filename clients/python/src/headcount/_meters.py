@@ -15,7 +15,7 @@ from urllib.parse import quote
 from . import _readings
 from ._log import log
 from ._reads import Read, begins_with, encodable, is_tenant, route, understood
-from ._times import instant
+from ._times import boundary, instant
 from ._transport import Json
 from ._types import (
     Amount,
@@ -176,7 +176,7 @@ def _groups(row: Json) -> list[MeterGroup]:
 
 
 def _buckets(row: Json) -> list[MeterBucket]:
-    return [MeterBucket(instant(it["from"]), instant(it["to"]), _amount(it["value"])) for it in row["buckets"]]
+    return [MeterBucket(boundary(it["from"]), boundary(it["to"]), _amount(it["value"])) for it in row["buckets"]]
 
 
 def _amount(text: str | None) -> Decimal | None:

@@ -10,7 +10,8 @@ import os
 import random
 from collections.abc import Callable
 
-from ._delivery import Result, Row, Sieve, deliver, failure, may_pass_later
+from ._delivery import Result, Sieve, deliver, failure, may_pass_later
+from ._rows import Row
 from ._spool import REFUSED, Content, Kind, Spool
 from ._transport import Transport
 from ._types import Failure, RequestError, SpoolError

@@ -15,11 +15,12 @@ from collections.abc import Callable, Iterator
 from . import _sigterm, _uwsgi
 from ._deadline import Deadline
 from ._default_spool import DefaultSpool
-from ._delivery import Result, Row, fail, failure, persist
+from ._delivery import Result, fail, failure, persist
 from ._log import Throttle
 from ._pass import KEPT_LISTED_MAX
 from ._rescue import Rescue
 from ._rounds import Condition, Outcome
+from ._rows import Row
 from ._sender import OVERFLOW_SETTLEMENTS_MAX, Batching, Sender
 from ._transport import Transport
 from ._types import DeliveryError, RequestError, SpoolError

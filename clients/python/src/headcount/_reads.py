@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 
 from ._names import text, texts
 from ._routes import Route, choose
-from ._times import instant
+from ._times import boundary, instant
 from ._transport import Json
 from ._types import Bucket, Cohort, Cohorts, InexactError, Lookup, Name, RequestError, Step, TenantCount, Usage
 
@@ -155,7 +155,7 @@ def _counts(rows: list[Json]) -> list[TenantCount]:
 
 
 def _usage(row: Json) -> Usage:
-    buckets = [Bucket(instant(it["from"]), instant(it["to"]), it["count"]) for it in row["buckets"]]
+    buckets = [Bucket(boundary(it["from"]), boundary(it["to"]), it["count"]) for it in row["buckets"]]
     erased, warnings = row.get("erased", False), row.get("warnings", [])
     return Usage(row["tenant"], row["total"], buckets, erased, warnings, row.get("window"))
 

@@ -8,7 +8,8 @@ from __future__ import annotations
 import json
 from zlib import crc32
 
-from ._delivery import EncodedReading, Row, line
+from ._delivery import line
+from ._rows import EncodedReading, Row
 
 
 def encode(row: Row) -> bytes:

@@ -12,9 +12,10 @@ import logging
 from collections.abc import Callable
 
 from ._default_spool import DefaultSpool
-from ._delivery import Row, fail, failure, may_pass_later, persist
+from ._delivery import fail, failure, may_pass_later, persist
 from ._journal import Journal
 from ._log import log
+from ._rows import Row
 from ._transport import Transport
 from ._types import DeliveryError, RequestError, SpoolError
 

@@ -16,8 +16,9 @@ from decimal import Context, Decimal
 
 from . import _sigterm
 from ._deadline import Deadline
-from ._delivery import Row, accept_receipt, post_request, reading_row
+from ._delivery import accept_receipt, post_request, reading_row
 from ._readings import DIMENSIONS_MAX, VALUE_CHARS_MAX, Amounts, amounts
+from ._rows import Row
 from ._sender import Sender
 from ._settlements import Settlement, could_fit
 from ._spends import Spend

@@ -18,13 +18,14 @@ from typing import NamedTuple
 
 from ._deadline import Deadline
 from ._default_spool import DefaultSpool
-from ._delivery import Row, fail, failure, may_pass_later
+from ._delivery import fail, failure, may_pass_later
 from ._heir import Heir
 from ._journal import Journal
 from ._log import Throttle, log
 from ._pass import KEPT_LISTED_MAX
 from ._rescue import Rescue
 from ._rounds import NEVER, Condition, Outcome, Rounds
+from ._rows import Row
 from ._settlements import Settlement
 from ._transport import Transport
 from ._types import DeadlineError, DeliveryError, Failure, KeptError, RequestError, SpoolError

@@ -53,7 +53,7 @@ class Session:
 def with_one_token(params: dict[str, Any], error: RequestError | InexactError) -> dict[str, Any]:
     """Return the parameters with which to repeat a read that failed, or raise if its tokens cannot be the cause.
 
-    An earlier release takes one token, and a restored service lacks old ones.
+    A restored service lacks old tokens.
     """
     if len(params["after"]) < 2 or (isinstance(error, RequestError) and error.status != 400):
         raise error

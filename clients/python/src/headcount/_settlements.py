@@ -13,14 +13,12 @@ from dataclasses import dataclass
 from datetime import datetime
 from decimal import Context, Decimal, localcontext
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ._readings import Amounts
+from ._rows import Row
 from ._times import instant
 from ._types import Failure, LimitState
-
-if TYPE_CHECKING:
-    from ._delivery import Row
 
 # Beyond this many, the oldest settlement is forgotten here. Its delivery goes on.
 TRACKED_MAX = 100_000

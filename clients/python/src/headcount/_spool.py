@@ -23,8 +23,8 @@ from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
 from . import _records
-from ._delivery import EncodedReading, Row
 from ._log import log
+from ._rows import EncodedReading, Row
 from ._types import SpoolError
 
 if sys.platform != "win32":

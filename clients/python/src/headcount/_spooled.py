@@ -13,11 +13,12 @@ from collections.abc import Callable
 
 from . import _sigterm
 from ._default_spool import DefaultSpool
-from ._delivery import Row, persist
+from ._delivery import persist
 from ._log import log
 from ._pass import REFUSED_RETRY_S, Pass
 from ._rescue import Rescue
 from ._rounds import NEVER, Outcome
+from ._rows import Row
 from ._sender import OVERFLOW_SETTLEMENTS_MAX, Batching, Sender
 from ._settlements import Settlement
 from ._spool import CLAIM_S, REFUSED, Spool

@@ -27,7 +27,6 @@ from ._conflicts import Conflicts
 from ._deadline import NO_DEADLINE, Deadline
 from ._log import Throttle
 from ._pool import AsyncPool, Pool
-from ._routes import explain
 from ._session import Session
 from ._settlements import Settlements
 from ._silence import PATIENCE_S, Abandoned, Health, Patience, cancelling
@@ -84,12 +83,9 @@ class _Failures:
         self.pauses: list[tuple[float, RequestError | None]] = [(0, None)] * count
 
     def is_own(self, error: RequestError) -> bool:
-        """A spend's 503 or timeout may concern only its tenant, and a coordinator without spends serves the rest."""
+        """A spend's 503 or timeout may concern only its tenant."""
         has_timed_out = isinstance(error.__cause__, (httpx.PoolTimeout, httpx.ReadTimeout))
-        return self._is_spend and (has_timed_out or error.status in (404, 503))
-
-    def needs_another_url(self, error: RequestError) -> bool:
-        return is_astray(error) or (self._is_spend and error.status == 404)
+        return self._is_spend and (has_timed_out or error.status == 503)
 
 
 class Transport:
@@ -347,8 +343,8 @@ class Transport:
         failures.errors[node] = error
         failures.attempts += 1
         pauses = failures.pauses if failures.is_own(error) else self._pauses
-        if failures.needs_another_url(error):
-            if sum(map(failures.needs_another_url, failures.errors.values())) == len(self.urls):
+        if is_astray(error):
+            if sum(map(is_astray, failures.errors.values())) == len(self.urls):
                 pauses[:] = [(0, None)] * len(self.urls)
                 raise error
             backoff = BACKOFF_MAX_S
@@ -388,10 +384,12 @@ def _judge(path: str, field: str, outcome: httpx.Response | Exception) -> Json |
     if status == 410 and body.get("type") == EXPIRED:
         with contextlib.suppress(ValueError):
             return ExpiredError(detail, instant(str(body.get("expired_before"))))
+    if status == 404:
+        detail = f"{detail.rstrip('.')}. Either the URL is not that of a coordinator, or a proxy hides the path {path}"
     code = None
     if path == "/spend" and not is_foreign and (invalid := body.get("errors")):
         detail, code = invalid[0]["detail"], invalid[0].get("code")
-    return RequestError(explain(path, status, detail), status, body.get("type"), foreign=is_foreign, code=code)
+    return RequestError(detail, status, body.get("type"), foreign=is_foreign, code=code)
 
 
 def is_rejection(error: BaseException | None) -> bool:

@@ -320,7 +320,7 @@ class SpendResult:
     limits: list[LimitState]
     # The reading's time, which a settlement must repeat.
     time: datetime
-    # Whether a refusal followed an attempt with an unknown outcome. If so, void the id.
+    # Whether a refusal followed an attempt with an unknown outcome. If so, cancel the spend.
     may_count: bool
 
     def __bool__(self) -> bool:
@@ -335,7 +335,7 @@ class RequestError(HeadcountError):
     """A request was refused, or failed for as long as it was retried.
 
     `status` is None if there was no response. `foreign` is true if the response was not Headcount's, but a proxy's.
-    `code` says why an item is invalid, such as `time-ahead`. Older releases of the service send no code.
+    `code` says why an item is invalid, such as `time-ahead`.
     """
 
     # The service's horizon, if a read or a spend was refused because its period begins earlier.
@@ -382,7 +382,7 @@ class ExpiredError(RequestError):
 class SpendError(RequestError):
     """A spend got no decision. `time` is the reading's time.
 
-    If `may_count` is true, an attempt had an unknown outcome. Void the id, unless you serve the request anyway.
+    If `may_count` is true, an attempt had an unknown outcome. Cancel the spend, unless you serve the request.
     """
 
     def __init__(self, reason: RequestError, time: datetime, may_count: bool) -> None:
@@ -393,7 +393,7 @@ class SpendError(RequestError):
         self.expired_before = reason.expired_before
 
     def __str__(self) -> str:
-        advice = " (the reading may count: void its id unless you serve the request)" if self.may_count else ""
+        advice = " (the reading may count: to cancel it, post zeros at revision 1)" if self.may_count else ""
         return super().__str__() + advice
 
 

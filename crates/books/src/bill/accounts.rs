@@ -14,13 +14,13 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use headcount_model::{Decimal, Digest, ItemHash};
+use headcount_runtime::sort::{SORT_BYTES_MAX, Sorted, Sorter};
 use serde::Deserialize;
 
 use crate::error::{At, Error};
 use crate::format::index::{Digests, Record};
 use crate::format::manifest::Manifest;
 use crate::schedule::periods::Periods;
-use crate::sort::{SORT_BYTES_MAX, Sorted, Sorter};
 
 /// A tenant's digests, summed over its open periods.
 #[derive(Debug, Default)]

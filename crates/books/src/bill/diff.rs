@@ -12,13 +12,13 @@ use std::iter::Peekable;
 use std::path::Path;
 
 use headcount_model::{Version, VersionParts};
+use headcount_runtime::sort::Sorter;
 
 use crate::format::line::{Entry, Line};
-use crate::sort::Sorter;
 
 /// Where an entry comes from: the service's list, or a line of the books.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum Provenance {
     Listed,
     Billed,
     /// Refunded because another version had displaced it.
@@ -27,7 +27,7 @@ pub(crate) enum Origin {
     Refunded,
 }
 
-impl Origin {
+impl Provenance {
     const ALL: [Self; 4] = [Self::Listed, Self::Billed, Self::Corrected, Self::Refunded];
 
     /// What an entry adds to the difference.
@@ -123,12 +123,12 @@ impl Change {
 }
 
 /// An entry in the sort by id: a hash of the id, which makes comparisons short; the id and a zero
-/// byte; whether the entry is listed; a sequence number; the origin; and the version.
+/// byte; whether the entry is listed; a sequence number; the provenance; and the version.
 struct IdEntry<'a> {
     /// The bytes up to the zero byte, which the entries of one id share.
     key: &'a [u8],
     id: &'a str,
-    origin: Origin,
+    provenance: Provenance,
     version: &'a str,
 }
 
@@ -140,11 +140,11 @@ impl<'a> IdEntry<'a> {
             .to_str()
             .ok()?;
         let (key, rest) = sorted.split_at(NUMBER_BYTES + id.len() + 1);
-        let (origin, version) = rest.get(1 + NUMBER_BYTES..)?.split_first()?;
+        let (provenance, version) = rest.get(1 + NUMBER_BYTES..)?.split_first()?;
         Some(Self {
             key,
             id,
-            origin: *Origin::ALL.get(usize::from(*origin))?,
+            provenance: *Provenance::ALL.get(usize::from(*provenance))?,
             version: str::from_utf8(version).ok()?,
         })
     }
@@ -162,40 +162,40 @@ fn in_meter(version: &Version, meter: &str) -> Option<Version> {
 
 /// Whether the books last refunded a listed version as corrected. Versions of equal rank may
 /// legitimately alternate, because an unbilled meter can break the tie.
-fn was_corrected(entries: &[(Origin, Version)], listed: &Version, meter: &str) -> bool {
-    let booked = entries
-        .iter()
-        .filter(|(origin, version)| *origin != Origin::Listed && rank(version) == rank(listed));
+fn was_corrected(entries: &[(Provenance, Version)], listed: &Version, meter: &str) -> bool {
+    let booked = entries.iter().filter(|(provenance, version)| {
+        *provenance != Provenance::Listed && rank(version) == rank(listed)
+    });
     let mut booked =
-        booked.filter_map(|(origin, version)| Some((*origin, in_meter(version, meter)?)));
+        booked.filter_map(|(provenance, version)| Some((*provenance, in_meter(version, meter)?)));
     booked
         .clone()
         .all(|(_, version)| Some(version) == in_meter(listed, meter))
-        && matches!(booked.next_back(), Some((Origin::Corrected, _)))
+        && matches!(booked.next_back(), Some((Provenance::Corrected, _)))
 }
 
 /// Computes the effects of one id's entries, which must be in this order: the books (oldest
 /// first), then the list.
-fn effects_of(entries: &[(Origin, Version)]) -> Vec<(Version, Effect)> {
+fn effects_of(entries: &[(Provenance, Version)]) -> Vec<(Version, Effect)> {
     // A version is only ever replaced by a better one, so the last listed version is the winner.
     let mut winners = BTreeMap::new();
     let mut surplus = HashMap::<_, i64>::new();
-    for (origin, version) in entries {
+    for (provenance, version) in entries {
         for meter in version.meters() {
-            if *origin == Origin::Listed
+            if *provenance == Provenance::Listed
                 && let Some(loser) = winners.insert(meter, version)
             {
                 *surplus.entry(in_meter(loser, meter)).or_default() -= 1;
             }
-            *surplus.entry(in_meter(version, meter)).or_default() += i64::from(origin.sign());
+            *surplus.entry(in_meter(version, meter)).or_default() += i64::from(provenance.sign());
         }
     }
     let kept = winners
         .iter()
         .filter_map(|(meter, version)| in_meter(version, meter));
     let mut effects = Vec::from_iter(kept.map(|version| (version, Effect::KEPT)));
-    for (origin, version) in entries.iter().rev() {
-        let sign = origin.sign();
+    for (provenance, version) in entries.iter().rev() {
+        let sign = provenance.sign();
         let take = |meter: &&str| {
             let left = surplus.entry(in_meter(version, meter)).or_default();
             let is_left = left.signum() == i64::from(sign);
@@ -250,12 +250,12 @@ impl<'a> Diff<'a> {
         }
     }
 
-    pub(crate) fn add(&mut self, line: &Line, origin: Origin) -> io::Result<()> {
+    pub(crate) fn add(&mut self, line: &Line, provenance: Provenance) -> io::Result<()> {
         let version = line.version.as_str();
         let Some(id) = &line.id else {
             let effect = Effect {
-                sign: origin.sign(),
-                is_kept: origin == Origin::Listed,
+                sign: provenance.sign(),
+                is_kept: provenance == Provenance::Listed,
                 doubt: None,
             };
             return Change::push(&mut self.by_content, "", version, effect);
@@ -265,9 +265,9 @@ impl<'a> Diff<'a> {
         self.by_id.push(&[
             &hash,
             id.as_bytes(),
-            &[0, u8::from(origin == Origin::Listed)],
+            &[0, u8::from(provenance == Provenance::Listed)],
             &sequence,
-            &[origin as u8],
+            &[provenance as u8],
             version.as_bytes(),
         ])
     }
@@ -285,11 +285,11 @@ impl<'a> Diff<'a> {
             let mut push = |version: &str, effect| {
                 Change::push(&mut self.by_content, first.id, version, effect)
             };
-            match (first.origin, &later.ok_or_else(unreadable)?[..]) {
+            match (first.provenance, &later.ok_or_else(unreadable)?[..]) {
                 // Nearly all entries are new, or billed and unchanged.
-                (Origin::Listed, []) => push(first.version, Effect::NEW)?,
-                (Origin::Billed, [now])
-                    if (now.origin, now.version) == (Origin::Listed, first.version) =>
+                (Provenance::Listed, []) => push(first.version, Effect::NEW)?,
+                (Provenance::Billed, [now])
+                    if (now.provenance, now.version) == (Provenance::Listed, first.version) =>
                 {
                     push(first.version, Effect::KEPT)?;
                 }
@@ -297,7 +297,7 @@ impl<'a> Diff<'a> {
                     let entries = [&first]
                         .into_iter()
                         .chain(later)
-                        .map(|entry| (entry.origin, Version::trusted(entry.version)));
+                        .map(|entry| (entry.provenance, Version::trusted(entry.version)));
                     for (version, effect) in effects_of(&Vec::from_iter(entries)) {
                         push(version.as_str(), effect)?;
                     }
@@ -368,16 +368,16 @@ impl<I: Iterator<Item = io::Result<Change>>> Iterator for MatchedByContent<I> {
 
 #[cfg(test)]
 mod tests {
-    use super::Origin::*;
+    use super::Provenance::*;
     use super::*;
 
     /// Entries are written as `id revision time a=1 b=2`, with `-` for a missing id. The returned
     /// changes also have a leading sign, and a trailing doubt if any.
-    fn diff(entries: &[(Origin, &str)]) -> Vec<String> {
+    fn diff(entries: &[(Provenance, &str)]) -> Vec<String> {
         let run = |bytes_max| {
             let scratch = std::env::temp_dir();
             let mut diff = Diff::new(&scratch, bytes_max);
-            for (origin, text) in entries {
+            for (provenance, text) in entries {
                 let words = Vec::from_iter(text.split([' ', '=']));
                 let number = |at: usize| words[at].parse::<u64>().unwrap();
                 let value = |at: usize| (words[at], (number(at + 1) as i64).into());
@@ -390,7 +390,7 @@ mod tests {
                     voided: false,
                     missing: false,
                 };
-                diff.add(&line, *origin).unwrap();
+                diff.add(&line, *provenance).unwrap();
             }
             Vec::from_iter(
                 matched_by_content(diff.finish().unwrap()).map(|change| shown(&change.unwrap())),
@@ -443,7 +443,7 @@ mod tests {
     #[test]
     fn the_books_may_be_added_after_the_list() {
         let (listed, booked) = ((Listed, "x 0 5 a=1"), [Billed, Corrected]);
-        let [billed, corrected] = booked.map(|origin| (origin, listed.1));
+        let [billed, corrected] = booked.map(|provenance| (provenance, listed.1));
         assert_eq!(diff(&[listed, billed]), [""; 0]);
         assert_eq!(
             diff(&[billed, listed, corrected]),

@@ -6,25 +6,17 @@
 
 use std::collections::HashSet;
 
-use headcount_model::Decimal;
+use headcount_model::{CARRY_DIMENSION, CarryTag, Decimal, RESERVED_DIMENSION};
 use jiff::Timestamp;
 
 use crate::format::line::Entry;
 
-/// The dimension that is `true` until a settlement or a sweep replaces the estimate.
-pub const OPEN_DIMENSION: &str = "headcount_reserved";
-/// The dimension in which `headcount expire --carry` tags the two halves of a carry.
-pub(crate) const CARRY_DIMENSION: &str = "carry";
-
 fn is_estimate(entry: &Entry<'_>) -> bool {
-    entry.revision == 0 && entry.dimension(OPEN_DIMENSION) == "true"
+    entry.revision == 0 && entry.dimension(RESERVED_DIMENSION) == "true"
 }
 
-/// Any other text in that dimension is the sender's own, and marks no carry.
 fn is_carry(entry: &Entry<'_>) -> bool {
-    let tag = entry.dimension(CARRY_DIMENSION);
-    let at = tag.strip_prefix("in-").or_else(|| tag.strip_prefix("out-"));
-    at.is_some_and(|text| (text.parse::<Timestamp>()).is_ok_and(|at| at.to_string() == text))
+    CarryTag::<Timestamp>::parse(entry.dimension(CARRY_DIMENSION)).is_some()
 }
 
 pub(crate) fn is_usage(entry: &Entry<'_>) -> bool {
@@ -33,7 +25,7 @@ pub(crate) fn is_usage(entry: &Entry<'_>) -> bool {
 
 /// Whether a line of the books may be no usage. This is much faster than decoding the line.
 pub(crate) fn may_be_no_usage(json: &str) -> bool {
-    json.contains(OPEN_DIMENSION) || json.contains(CARRY_DIMENSION)
+    json.contains(RESERVED_DIMENSION) || json.contains(CARRY_DIMENSION)
 }
 
 /// A cancellation omits its dimensions on purpose, so that it bills no active user.

@@ -8,9 +8,9 @@ use std::io;
 use std::path::Path;
 
 use headcount_model::Version;
+use headcount_runtime::sort::{SORT_BYTES_MAX, Sorter};
 
 use crate::format::line::Line;
-use crate::sort::{SORT_BYTES_MAX, Sorter};
 
 /// The most times of refunds that are remembered.
 const REFUND_TIMES_MAX: usize = 1 << 16;

@@ -143,7 +143,7 @@ impl<'a> Tally<'a> {
             meter.count += i64::from(effect.sign);
             for state in meter.charges.values_mut() {
                 match state {
-                    State::Sum(groups) => match groups.get_mut(&self.group) {
+                    State::Sum(groups) => match known_group(groups, &self.group) {
                         Some(amounts) => amounts.add(value, effect),
                         None => groups
                             .entry(self.group.clone())
@@ -270,6 +270,19 @@ impl<'a> Tally<'a> {
                 adjustment,
                 period_total: Some(row.period_total),
             })
+    }
+}
+
+/// Without dimensions there is one group. Comparing two empty keys is slow: glibc's `memcmp` reads
+/// their dangling pointers with a masked load, which took a twelfth of a closing's time.
+fn known_group<'g>(
+    groups: &'g mut BTreeMap<String, Amounts>,
+    key: &str,
+) -> Option<&'g mut Amounts> {
+    if key.is_empty() {
+        groups.values_mut().next()
+    } else {
+        groups.get_mut(key)
     }
 }
 

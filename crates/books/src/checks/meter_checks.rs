@@ -4,15 +4,15 @@
 //! have. One tenant may lack a name for good reasons, so its folder is refused only for a near
 //! miss.
 
-use headcount_model::{Aggregate, Decimal};
+use headcount_model::{Aggregate, CARRY_DIMENSION, Decimal, RESERVED_DIMENSION};
+use headcount_service_client::ServiceClient;
 
-use crate::bill::memos::{CARRY_DIMENSION, OPEN_DIMENSION};
 use crate::error::Error;
 use crate::format::charge::{Charge, Measure};
 use crate::format::manifest::{Period, Tenants};
 use crate::names::Names;
+use crate::reads::{self, Question};
 use crate::schedule::periods::Periods;
-use crate::service::{Question, Service};
 
 const METER_FLAG: &str = "--meter";
 /// A near miss has at most this many edits, and at most one for every three characters.
@@ -66,12 +66,12 @@ impl Named<'_> {
 /// Whether the meter has any dimension that the sender chose.
 fn has_dimensions(names: &Names, meter: &str) -> bool {
     let mut dimensions = names.dimensions(meter);
-    dimensions.any(|name| name != OPEN_DIMENSION && name != CARRY_DIMENSION)
+    dimensions.any(|name| name != RESERVED_DIMENSION && name != CARRY_DIMENSION)
 }
 
 /// Looks up the billed meters, and the dimensions that flags name, where a list may lack them.
 pub(crate) async fn confirm_billed(
-    service: &Service,
+    service: &ServiceClient,
     periods: &Periods,
     names: &mut Names,
 ) -> Result<(), Error> {
@@ -93,9 +93,9 @@ pub(crate) async fn confirm_billed(
 }
 
 /// Reads the names of all tenants that the key may read.
-async fn read_all(service: &Service, periods: &Periods, own: &Names) -> Result<Names, Error> {
+async fn read_all(service: &ServiceClient, periods: &Periods, own: &Names) -> Result<Names, Error> {
     let all = Tenants::Prefix(String::new());
-    let mut names = Names::read(service, &all, std::iter::empty(), own.since).await?;
+    let mut names = Names::read(service, &all, own.since).await?;
     if names.is_truncated() {
         names.divide(service, |_| 0).await?;
         confirm_billed(service, periods, &mut names).await?;
@@ -136,7 +136,7 @@ fn named<'a>(periods: &'a Periods, names: &Names) -> Vec<Named<'a>> {
 
 /// Whether the meter has readings in the period, and all are 0.
 async fn has_only_zeros(
-    service: &Service,
+    service: &ServiceClient,
     tenants: &Tenants,
     period: &Period,
     meter: &str,
@@ -152,7 +152,7 @@ async fn has_only_zeros(
             has_total = true;
             has_usage |= total != Decimal::ZERO;
         };
-        service.totals(tenants, question, add).await?;
+        reads::totals(service, tenants, question, add).await?;
         if has_usage || !has_total {
             return Ok(false);
         }
@@ -195,7 +195,7 @@ fn judge(
 
 /// Looks for mistyped names in the newly added charges and in `--by`. Returns the warnings.
 pub(crate) async fn check_names(
-    service: &Service,
+    service: &ServiceClient,
     tenants: &Tenants,
     periods: &Periods,
     names: &Names,
@@ -217,8 +217,7 @@ pub(crate) async fn check_names(
     let mut of_all_tenants = None;
     if matches!(tenants, Tenants::Tenant(_)) && !suspects.is_empty() {
         // A name that another tenant has is no typo. If this read fails, the suspicion stays.
-        let read = read_all(service, periods, names).await;
-        of_all_tenants = read.ok().filter(|names| !names.lacks_unbilled_tenants);
+        of_all_tenants = read_all(service, periods, names).await.ok();
     }
     let all = of_all_tenants.as_ref().unwrap_or(names);
     let unknown = suspects.iter().filter(|named| !named.is_known(all));

@@ -7,15 +7,16 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use headcount_model::{Aggregate, Decimal};
+use headcount_model::{Aggregate, Decimal, shell_flag};
+use headcount_service_client::ServiceClient;
 
 use crate::bill::memos::{is_cancelled, is_usage};
 use crate::error::Error;
 use crate::format::line::Entry;
-use crate::format::manifest::Manifest;
+use crate::format::manifest::{Manifest, Tenants};
 use crate::names::{NameList, Names};
+use crate::reads::{self, PARALLEL_MAX, Question};
 use crate::schedule::periods::Periods;
-use crate::service::{PARALLEL_MAX, Question, Service};
 
 /// The maximum number of unbilled meters to check. Each costs a read of all tenants' totals.
 const CHECKED_METERS_MAX: usize = 1_000;
@@ -40,7 +41,7 @@ fn unbilled<'l>(list: &'l NameList, accounted: &BTreeSet<&str>) -> Vec<&'l str> 
 
 /// Finds out which tenants have which meters, if not all meters can be listed and checked.
 pub(crate) async fn divide_if_crowded(
-    service: &Service,
+    service: &ServiceClient,
     new: &Manifest,
     periods: &Periods,
     names: &mut Names,
@@ -85,17 +86,22 @@ fn select<'l>(lists: &'l [NameList], accounted: &BTreeSet<&str>) -> Selection<'l
     selection
 }
 
-/// Whether a tenant has any entry of the meter besides estimates, carries and cancellations.
+/// Whether a tenant has any entry of a meter that is not `accounted`, besides estimates, carries
+/// and cancellations. Lists only `meter`, if there is one.
 async fn has_usage(
-    service: &Service,
+    service: &ServiceClient,
     tenant: &str,
-    meter: &str,
+    meter: Option<&str>,
+    accounted: &BTreeSet<&str>,
     span: [&str; 2],
 ) -> Result<bool, Error> {
-    let (meters, mut cursor) = (BTreeSet::from([meter]), None);
-    let is_exempt = |entry: Entry<'_>| !is_usage(&entry) || is_cancelled(&entry);
+    let (meters, mut cursor) = (BTreeSet::from_iter(meter), None);
+    let is_exempt = |entry: Entry<'_>| {
+        let is_accounted = (entry.values.iter()).all(|(meter, _)| accounted.contains(&**meter));
+        is_accounted || !is_usage(&entry) || is_cancelled(&entry)
+    };
     loop {
-        let page = (service.page(tenant, &meters, span, cursor.as_deref())).await?;
+        let page = reads::page(service, tenant, &meters, span, cursor.as_deref()).await?;
         let is_found = page
             .json()
             .any(|json| !Entry::decode(json).is_ok_and(is_exempt));
@@ -108,7 +114,7 @@ async fn has_usage(
 
 /// Describes the meter's usage in some periods that do not bill it, if there is any.
 async fn describe_usage(
-    service: &Service,
+    service: &ServiceClient,
     new: &Manifest,
     periods: &Periods,
     (meter, without): (&str, Range<usize>),
@@ -121,12 +127,12 @@ async fn describe_usage(
     };
     let (mut candidates, mut users) = (Vec::new(), Vec::new());
     let add = |tenant, count: Decimal| candidates.extend((count > Decimal::ZERO).then_some(tenant));
-    service.totals(&new.tenants, question, add).await?;
+    reads::totals(service, &new.tenants, question, add).await?;
     for tenant in candidates {
         if users.len() == NAMED_TENANTS_MAX {
             users.push("and perhaps more".to_owned());
             break;
-        } else if has_usage(service, &tenant, meter, span).await? {
+        } else if has_usage(service, &tenant, Some(meter), &BTreeSet::new(), span).await? {
             users.push(format!("{tenant:?}"));
         }
     }
@@ -137,8 +143,9 @@ async fn describe_usage(
     if let Some(charge) = new.period.charges().find(|charge| charge.meter == meter) {
         text = format!(
             "{text}, before this folder billed it. A second folder can bill that time. To leave \
-             it out here, give both --meter {:?} and --ignore-meter {meter:?}",
-            charge.text
+             it out here, give both {} and {}",
+            shell_flag("--meter", charge.text),
+            shell_flag("--ignore-meter", meter)
         );
     }
     Ok((!users.is_empty()).then_some(text))
@@ -146,7 +153,7 @@ async fn describe_usage(
 
 /// Fails if the closing would omit usage, or if that cannot be ruled out.
 pub(crate) async fn check(
-    service: &Service,
+    service: &ServiceClient,
     new: &Manifest,
     periods: &Periods,
     names: &Names,
@@ -154,7 +161,8 @@ pub(crate) async fn check(
     if new.ignores_other_meters {
         return Ok(());
     }
-    let selection = select(&names.lists, &accounted(new, periods));
+    let accounted = accounted(new, periods);
+    let selection = select(&names.lists, &accounted);
     let unbilled = selection.meters.iter().flat_map(|meter| {
         let ranges = periods.open_without(meter).into_iter();
         ranges.map(move |without| (*meter, without))
@@ -168,15 +176,19 @@ pub(crate) async fn check(
         }
         omitted.extend(usage);
     }
-    if names.lacks_unbilled_tenants {
-        let why = "any meter of a tenant without a billed meter, because the service does not \
-                   answer GET /meters";
-        omitted.push(why.to_owned());
+    // A single tenant's readings show whether it uses any of its many meters in an open period.
+    let (open, mut incomplete) = (periods.span(&periods.open), Vec::new());
+    for list in selection.incomplete {
+        let may_omit = match &list.tenants {
+            Tenants::Tenant(name) => has_usage(service, name, None, &accounted, open).await?,
+            Tenants::Prefix(_) => true,
+        };
+        incomplete.extend(may_omit.then_some(list));
     }
-    if !selection.incomplete.is_empty() {
+    if !incomplete.is_empty() {
         omitted.push(format!(
             "any meter in the readings of {}, which have too many meters or dimensions to check",
-            NameList::owners(&selection.incomplete)
+            NameList::owners(&incomplete)
         ));
     }
     (omitted.is_empty().then_some(())).ok_or(Error::Unbilled(omitted))
@@ -185,7 +197,6 @@ pub(crate) async fn check(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::manifest::Tenants;
 
     fn list(tenant: &str, meters: usize, is_truncated: bool) -> NameList {
         let mut list = NameList::new(Tenants::Tenant(tenant.into()), Vec::new(), is_truncated);

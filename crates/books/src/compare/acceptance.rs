@@ -3,8 +3,27 @@
 //! Invariant: a draft is billed only if it is confirmed or of the last attempt, and never with a
 //! loss that the user has not accepted.
 
-use super::attempt::Findings;
 use crate::format::index::Digests;
+
+/// The losses of an attempt.
+#[derive(Default)]
+pub(super) struct Losses {
+    pub has_any: bool,
+    /// Empty if `--refund-missing` accepts the losses.
+    pub remedies: Vec<String>,
+}
+
+/// What an attempt has learnt besides its draft.
+#[derive(Default)]
+pub(super) struct Findings {
+    pub losses: Losses,
+    /// Whether a reading that the list lacked has been posted again since.
+    pub is_outdated: bool,
+    /// Whether a lookup found a version of an unlisted reading. That version may be newer than the
+    /// list, and than the digests that were read before the list. An expired version may even be
+    /// the billed one, if the horizon has risen; the service then refuses the digests.
+    pub has_unlisted_versions: bool,
+}
 
 /// The source of the digests that a draft is compared with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,9 +32,6 @@ pub(super) enum Source {
     ServiceBeforeList,
     /// The service, after this attempt's lists and lookups.
     ServiceAfterList,
-    /// The previous attempt's draft, because the service has no digests. The first attempt is
-    /// compared with empty digests.
-    PreviousAttempt,
 }
 
 /// What becomes of a draft.
@@ -49,9 +65,7 @@ pub(super) enum Verdict {
 /// 4. Digests from before the list cannot confirm a draft if a lookup found a version that the list
 ///    lacked. That version explains a refund, but may be newer than those digests. The draft would
 ///    then refund a lost reading without a report, and not bill the reading's successor.
-/// 5. A service without digests answers a single page consistently. Several pages are trusted if
-///    two attempts in a row have drafted the same entries.
-/// 6. The last attempt is billed even without a confirmation, so that a tenant that keeps changing
+/// 5. The last attempt is billed even without a confirmation, so that a tenant that keeps changing
 ///    cannot prevent a closing. The caller must draft that attempt on the complete path, which
 ///    bills each id once. The next closing bills the difference.
 pub(super) fn judge_draft(
@@ -68,14 +82,10 @@ pub(super) fn judge_draft(
         return Some(Verdict::Lost);
     }
     let digests_agree = drafted == expected;
-    let is_confirmed = match source {
-        Source::ServiceBeforeList if !digests_agree || findings.has_unlisted_versions => {
-            return None;
-        }
-        Source::ServiceBeforeList | Source::ServiceAfterList => digests_agree,
-        Source::PreviousAttempt => findings.pages <= 1 || digests_agree,
-    };
-    Some(match (is_confirmed, is_last_attempt) {
+    if source == Source::ServiceBeforeList && (!digests_agree || findings.has_unlisted_versions) {
+        return None;
+    }
+    Some(match (digests_agree, is_last_attempt) {
         (true, _) => Verdict::Confirmed,
         (false, true) => Verdict::Busy,
         (false, false) => Verdict::Differs,
@@ -86,11 +96,11 @@ pub(super) fn judge_draft(
 mod tests {
     use headcount_model::{Decimal, Digest};
 
-    use super::Source::{PreviousAttempt, ServiceAfterList, ServiceBeforeList};
+    use super::Source::{ServiceAfterList, ServiceBeforeList};
     use super::Verdict::{Busy, Confirmed, Differs, Lost, Outdated};
     use super::*;
 
-    /// A first attempt of two pages that has found nothing, and whose digests agree.
+    /// A first attempt that has found nothing, and whose digests agree.
     struct Case {
         findings: Findings,
         expected: Digests,
@@ -106,10 +116,7 @@ mod tests {
     impl Case {
         fn new() -> Self {
             Self {
-                findings: Findings {
-                    pages: 2,
-                    ..Findings::default()
-                },
+                findings: Findings::default(),
                 expected: digests(1),
                 is_last_attempt: false,
             }
@@ -134,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_loss_is_billed_only_if_the_user_accepts_it() {
-        for source in [ServiceBeforeList, ServiceAfterList, PreviousAttempt] {
+        for source in [ServiceBeforeList, ServiceAfterList] {
             let mut case = Case::new();
             case.findings.losses.has_any = true;
             assert_eq!(case.verdict(source), Some(Confirmed));
@@ -146,7 +153,6 @@ mod tests {
     #[test]
     fn the_digests_of_the_service_must_agree_before_or_after_the_list() {
         let mut case = Case::new();
-        case.findings.pages = 1;
         assert_eq!(case.verdict(ServiceBeforeList), Some(Confirmed));
         assert_eq!(case.verdict(ServiceAfterList), Some(Confirmed));
         case.expected = digests(2);
@@ -163,16 +169,6 @@ mod tests {
     }
 
     #[test]
-    fn without_digests_several_pages_must_agree_with_the_previous_attempt() {
-        let mut case = Case::new();
-        assert_eq!(case.verdict(PreviousAttempt), Some(Confirmed));
-        case.expected = digests(2);
-        assert_eq!(case.verdict(PreviousAttempt), Some(Differs));
-        case.findings.pages = 1;
-        assert_eq!(case.verdict(PreviousAttempt), Some(Confirmed));
-    }
-
-    #[test]
     fn the_last_attempt_is_billed_as_busy_unless_it_is_confirmed() {
         let mut case = Case::new();
         case.is_last_attempt = true;
@@ -180,6 +176,5 @@ mod tests {
         case.expected = digests(2);
         assert_eq!(case.verdict(ServiceBeforeList), None);
         assert_eq!(case.verdict(ServiceAfterList), Some(Busy));
-        assert_eq!(case.verdict(PreviousAttempt), Some(Busy));
     }
 }

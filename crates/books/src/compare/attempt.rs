@@ -3,13 +3,15 @@
 //! Invariant: every refund is judged before it is written, so no loss is booked unnoticed.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 
 use headcount_client::{ClientError, ReadingsPage};
 
-use super::tenant::{Halt, Outcome, Tenant};
+use super::acceptance::Findings;
+use super::run::{Halt, Outcome, Tenant};
 use crate::bill::accounts::Booked;
 use crate::bill::diff::{Change, Doubt, matched_by_content};
 use crate::bill::draft::{Draft, PeriodDraft};
@@ -20,31 +22,10 @@ use crate::bill::tally::Tally;
 use crate::error::{At, Error, LOSSES_MAX};
 use crate::format::index::Record;
 use crate::format::line::Entry;
+use crate::reads;
 
 /// The maximum number of changes whose ids are looked up together.
 const BATCH_CHANGES_MAX: usize = 1 << 10;
-
-/// The losses of an attempt.
-#[derive(Default)]
-pub(super) struct Losses {
-    pub has_any: bool,
-    /// Empty if `--refund-missing` accepts the losses.
-    pub remedies: Vec<String>,
-}
-
-/// What an attempt has learnt besides its draft.
-#[derive(Default)]
-pub(super) struct Findings {
-    pub losses: Losses,
-    /// Whether a reading that the list lacked has been posted again since.
-    pub is_outdated: bool,
-    /// Whether a lookup found a version of an unlisted reading. That version may be newer than the
-    /// list, and than the digests that were read before the list. An expired version may even be
-    /// the billed one, if the horizon has risen; the service then refuses the digests.
-    pub has_unlisted_versions: bool,
-    /// The number of pages that were listed.
-    pub pages: usize,
-}
 
 pub(super) struct Attempt<'a> {
     pub tenant: &'a Tenant<'a>,
@@ -114,9 +95,7 @@ impl<'a> Attempt<'a> {
     }
 
     pub(super) fn stop_if_asked(&self) -> Result<(), Halt> {
-        (!self.tenant.run.is_stopped.load(Ordering::Relaxed))
-            .then_some(())
-            .ok_or(Halt::Ended(Outcome::Stopped))
+        (!self.tenant.run.is_stopped.load(Ordering::Relaxed)).ok_or(Halt::Ended(Outcome::Stopped))
     }
 
     /// Reads a page of the meters that `period` bills.
@@ -131,7 +110,7 @@ impl<'a> Attempt<'a> {
         let meters = run.periods[period].meter_names();
         let page = run
             .runtime
-            .block_on(run.service.page(name, &meters, span, cursor))?;
+            .block_on(reads::page(&run.service, name, &meters, span, cursor))?;
         (!page.erased)
             .then_some(page)
             .ok_or(Halt::Ended(Outcome::Erased))
@@ -140,7 +119,7 @@ impl<'a> Attempt<'a> {
     /// Calls `each` with the JSON and the fields of every entry in `span`, in the order of time.
     /// The list has the meters that `period` bills.
     pub(super) fn list(
-        &mut self,
+        &self,
         period: usize,
         span: [&str; 2],
         mut each: impl FnMut(&str, Entry<'_>) -> Result<(), Error>,
@@ -152,7 +131,6 @@ impl<'a> Attempt<'a> {
                 each(json, Entry::decode(json).map_err(unexpected)?)?;
             }
             (self.tenant.run.on_page)(page.json().len());
-            self.findings.pages += 1;
             let Some(next) = page.next_cursor else {
                 return Ok(());
             };
@@ -182,7 +160,14 @@ impl<'a> Attempt<'a> {
                 break;
             }
             let ids = Vec::from_iter(batch.iter().filter_map(id_to_look_up));
-            let lookups = run.runtime.block_on(run.service.look_up(name, &ids))?;
+            // A refund is judged only by the meters that were billed.
+            let gone = batch
+                .iter()
+                .filter(|change| id_to_look_up(change).is_some());
+            let meters = BTreeSet::from_iter(gone.flat_map(|change| change.version.meters()));
+            let lookups =
+                run.runtime
+                    .block_on(reads::look_up(&run.service, name, &ids, &meters))?;
             if lookups.iter().any(|found| found.erased) {
                 return Err(Halt::Ended(Outcome::Erased));
             }

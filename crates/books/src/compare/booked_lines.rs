@@ -6,8 +6,8 @@ use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use super::tenant::Tenant;
-use crate::bill::diff::{Diff, Origin};
+use super::run::Tenant;
+use crate::bill::diff::{Diff, Provenance};
 use crate::bill::memos::{Billable, may_be_no_usage};
 use crate::bill::stretch::Block;
 use crate::error::{At, Error};
@@ -99,12 +99,12 @@ impl Tenant<'_> {
 
     pub(super) fn add_booked(&self, booked: &BookedLine, diff: &mut Diff<'_>) -> Result<(), Error> {
         let line = booked.line()?;
-        let origin = match line.sign {
-            1 => Origin::Billed,
-            _ if line.voided || line.missing || booked.source.may_be_lost => Origin::Refunded,
-            _ => Origin::Corrected,
+        let provenance = match line.sign {
+            1 => Provenance::Billed,
+            _ if line.voided || line.missing || booked.source.may_be_lost => Provenance::Refunded,
+            _ => Provenance::Corrected,
         };
-        diff.add(&line, origin).at(&self.run.scratch)
+        diff.add(&line, provenance).at(&self.run.scratch)
     }
 
     pub(super) fn add_blocks(&self, blocks: &[Block], diff: &mut Diff<'_>) -> Result<(), Error> {

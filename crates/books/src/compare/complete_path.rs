@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use headcount_runtime::sort::SORT_BYTES_MAX;
+
 use super::attempt::{Attempt, outside_its_period, unexpected};
-use super::tenant::Halt;
-use crate::bill::diff::{Change, Diff, Origin};
+use super::run::Halt;
+use crate::bill::diff::{Change, Diff, Provenance};
 use crate::bill::draft::Draft;
 use crate::error::At;
-use crate::sort::SORT_BYTES_MAX;
 
 impl Attempt<'_> {
     pub(super) fn draft_completely(
@@ -26,7 +27,7 @@ impl Attempt<'_> {
         for joined in periods.joined(listed) {
             self.list(joined.start, periods.span(&joined), |_, entry| {
                 let line = entry.into_line().map_err(unexpected)?;
-                diff.add(&line, Origin::Listed).at(scratch)
+                diff.add(&line, Provenance::Listed).at(scratch)
             })?;
         }
         let mut changes = diff.finish().at(scratch)?.peekable();

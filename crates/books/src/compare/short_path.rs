@@ -10,12 +10,13 @@ use std::ops::Range;
 
 use headcount_calendar::UtcTime;
 use headcount_model::Version;
+use headcount_runtime::sort::SORT_BYTES_MAX;
 
 use super::attempt::{Attempt, OpenPeriod, outside_its_period, unexpected};
 use super::booked_lines::BookedLine;
+use super::run::{Halt, Tenant};
 use super::search::add_changed;
-use super::tenant::{Halt, Tenant};
-use crate::bill::diff::{Diff, Effect, Origin};
+use crate::bill::diff::{Diff, Effect, Provenance};
 use crate::bill::draft::Draft;
 use crate::bill::losses::was_voided;
 use crate::bill::net::{Net, RefundTimes};
@@ -23,7 +24,6 @@ use crate::bill::stretch::Stretch;
 use crate::bill::tally::Tally;
 use crate::error::{At, Error};
 use crate::format::line::{BilledLines, Entry};
-use crate::sort::SORT_BYTES_MAX;
 
 impl Attempt<'_> {
     pub(super) fn draft_changed_stretches(
@@ -123,7 +123,7 @@ impl Attempt<'_> {
                 Ok(())
             } else {
                 let line = entry.into_line().map_err(unexpected)?;
-                diff.add(&line, Origin::Listed).at(scratch)
+                diff.add(&line, Provenance::Listed).at(scratch)
             }
         })?;
         for line in billed.lines.chain(tenant.lines_of(after)) {

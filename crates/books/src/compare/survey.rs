@@ -9,13 +9,14 @@ use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use headcount_model::Aggregate;
+use headcount_service_client::ServiceClient;
 
 use crate::bill::accounts::{Balance, Balances};
 use crate::error::Error;
 use crate::format::index::Digests;
 use crate::format::manifest::Tenants;
+use crate::reads::{self, PARALLEL_MAX, Question};
 use crate::schedule::periods::Periods;
-use crate::service::{PARALLEL_MAX, Question, Service, is_unsupported};
 
 /// The service's digests for one tenant.
 #[derive(Default)]
@@ -37,36 +38,18 @@ pub(crate) struct Task {
     pub open: Range<usize>,
 }
 
+#[derive(Default)]
 pub(crate) struct Survey {
-    /// The digest, or the count if the service has no digests.
-    pub measure: Aggregate,
-    pub tenants: BTreeMap<String, Found>,
+    tenants: BTreeMap<String, Found>,
 }
 
 impl Survey {
     pub(crate) async fn read(
-        service: &Service,
+        service: &ServiceClient,
         tenants: &Tenants,
         periods: &Periods,
     ) -> Result<Self, Error> {
-        match Self::read_by(Aggregate::Digest, service, tenants, periods).await {
-            Err(Error::Service(error)) if is_unsupported(&error) => {
-                Self::read_by(Aggregate::Count, service, tenants, periods).await
-            }
-            read => read,
-        }
-    }
-
-    async fn read_by(
-        measure: Aggregate,
-        service: &Service,
-        tenants: &Tenants,
-        periods: &Periods,
-    ) -> Result<Self, Error> {
-        let survey = RefCell::new(Self {
-            measure,
-            tenants: BTreeMap::new(),
-        });
+        let survey = RefCell::new(Self::default());
         let newest = &(periods.newest()..periods.open.end);
         let reads = periods.meters().flat_map(|meter| {
             let open = periods.terms(meter, &periods.open);
@@ -77,11 +60,12 @@ impl Survey {
         });
         let reads = stream::iter(reads).map(|(meter, term, adds_to_open)| {
             let (survey, span) = (&survey, periods.span(&term.periods));
-            service.totals(
+            reads::totals(
+                service,
                 tenants,
                 Question {
                     meter,
-                    measure,
+                    measure: Aggregate::Digest,
                     span,
                 },
                 move |tenant, total| {

@@ -6,80 +6,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
-use headcount_model::{Aggregate, Digest};
-use tokio::runtime::Handle;
+use headcount_model::Digest;
 
-use super::acceptance::{Source, Verdict, judge_draft};
-use super::attempt::{Attempt, Findings};
+use super::acceptance::{Findings, Source, Verdict, judge_draft};
+use super::attempt::Attempt;
+use super::run::{Halt, Outcome, Tenant};
 use super::search::add_changed;
-use super::survey::Task;
-use crate::bill::accounts::Account;
 use crate::bill::draft::Draft;
 use crate::error::Error;
-use crate::folder::Closing;
 use crate::format::index::Digests;
-use crate::format::manifest::Tenants;
-use crate::schedule::periods::Periods;
-use crate::service::{Question, Service};
 
 /// The maximum number of attempts to read a tenant that keeps changing.
 const ATTEMPTS_MAX: usize = 3;
-
-/// What all tenants of a run share.
-pub(crate) struct Run {
-    pub service: Arc<Service>,
-    /// The digest, or the count if the service has no digests.
-    pub measure: Aggregate,
-    pub runtime: Handle,
-    pub periods: Periods,
-    pub closings: Arc<[Closing]>,
-    pub scratch: PathBuf,
-    pub recheck: bool,
-    pub refund_missing: bool,
-    /// Called with the number of entries of each page.
-    pub on_page: Box<dyn Fn(usize) + Send + Sync>,
-    pub is_stopped: AtomicBool,
-}
-
-pub(crate) enum Outcome {
-    Drafted {
-        draft: Box<Draft>,
-        /// Whether the draft still differed from the service after the last attempt.
-        is_busy: bool,
-        /// Whether the draft accepts that the service has lost data.
-        has_losses: bool,
-        /// Whether the tenant was reopened, and has usage in periods that its erasure made final.
-        has_unbilled: bool,
-    },
-    Erased,
-    /// The service has lost data. Holds the remedy for each loss.
-    Lost(Vec<String>),
-    /// The run was cancelled because another tenant failed.
-    Stopped,
-}
-
-/// Why an attempt has no draft.
-pub(super) enum Halt {
-    Ended(Outcome),
-    Failed(Error),
-}
-
-impl From<Error> for Halt {
-    fn from(error: Error) -> Self {
-        Self::Failed(error)
-    }
-}
-
-pub(crate) struct Tenant<'a> {
-    pub run: &'a Run,
-    pub name: &'a str,
-    pub task: &'a Task,
-    pub account: &'a Account,
-}
 
 /// The digests of each period.
 type ByPeriod = BTreeMap<usize, Digests>;
@@ -93,10 +32,6 @@ impl Tenant<'_> {
         }
     }
 
-    fn has_digests(&self) -> bool {
-        self.run.measure == Aggregate::Digest
-    }
-
     /// Drafts the tenant until [`judge_draft`] accepts a draft, or reports a loss.
     fn attempts(&self) -> Result<Outcome, Halt> {
         let (open, mut attempts_left) = (&self.task.open, ATTEMPTS_MAX);
@@ -106,11 +41,7 @@ impl Tenant<'_> {
             let is_last = attempts_left == 0;
             let (draft, findings) = self.draft(&listed, is_last)?;
             let (drafted, by_period) = self.digests_with(&draft);
-            let mut source = if self.has_digests() {
-                Source::ServiceBeforeList
-            } else {
-                Source::PreviousAttempt
-            };
+            let mut source = Source::ServiceBeforeList;
             let verdict = loop {
                 match judge_draft(&findings, &drafted, &expected, source, is_last) {
                     Some(verdict) => break verdict,
@@ -132,9 +63,6 @@ impl Tenant<'_> {
                 Verdict::Lost => return Ok(Outcome::Lost(findings.losses.remedies)),
                 Verdict::Outdated => {}
                 Verdict::Differs => {
-                    if source == Source::PreviousAttempt {
-                        expected = drafted;
-                    }
                     if listed.len() < open.len() {
                         let found = |meter: &str| expected.get(meter);
                         listed.extend(self.changed(open.clone(), found, &by_period)?);
@@ -160,7 +88,7 @@ impl Tenant<'_> {
         let (mut attempt, mut draft) = (Attempt::new(self), Draft::new(&self.run.scratch));
         // The short path is right only if the digests agree afterwards, and the last attempt is
         // billed even if they do not.
-        if is_last || self.run.recheck || !self.has_digests() {
+        if is_last || self.run.recheck {
             attempt.draft_completely(listed, &mut draft)?;
         } else {
             attempt.draft_changed_stretches(listed, &mut draft)?;
@@ -186,9 +114,6 @@ impl Tenant<'_> {
             let billed = booked.filter(|number| !self.account.periods[number].digests.is_empty());
             return Ok((billed.collect(), Digests::default()));
         };
-        if !self.has_digests() {
-            return Ok((open.collect(), Digests::default()));
-        }
         let is_reopened = open != self.run.periods.open;
         let expected = if is_reopened {
             self.read_digests(open.clone())?
@@ -224,21 +149,6 @@ impl Tenant<'_> {
             add_changed(&mut changed, periods, found(meter), booked, read)?;
         }
         Ok(changed)
-    }
-
-    /// The service's digest of a meter between two instants.
-    pub(super) fn read_span(&self, meter: &str, span: [&str; 2]) -> Result<Digest, Error> {
-        let (run, tenant) = (self.run, Tenants::Tenant(self.name.to_owned()));
-        let (measure, mut digest) = (run.measure, Digest::default());
-        let question = Question {
-            meter,
-            measure,
-            span,
-        };
-        let add = |_, total| digest += Digest::from(total);
-        run.runtime
-            .block_on(run.service.totals(&tenant, question, add))?;
-        Ok(digest)
     }
 
     fn read_digest(&self, meter: &str, periods: &Range<usize>) -> Result<Digest, Error> {

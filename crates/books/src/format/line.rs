@@ -7,19 +7,18 @@
 //! member, `memo`, has the sign that it is decoded with.
 
 use std::borrow::Cow;
-use std::fmt;
 use std::ops::Not;
 
 use headcount_calendar::{Numbers, UtcTime, parse_instant_ms};
 use headcount_model::{Decimal, Version};
-use serde::de::{MapAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Serialize, Serializer};
 use smallvec::SmallVec;
 
-use super::plain::{self, BILLED_END};
+/// What follows the dimensions in a line that bills an entry.
+pub(super) const BILLED_END: &str = r#","sign":1}"#;
 
 /// Names with their values, ascending by name. Unlike a map, a few need no allocation.
-pub(super) type Named<'a, T> = SmallVec<[(Cow<'a, str>, T); 4]>;
+pub(super) type Named<'a, T> = SmallVec<(Cow<'a, str>, T), 4>;
 
 /// The fields of a line, which borrow from its JSON or from a [`Line`]. Most entries are tallied
 /// and written in this form, without an allocation.
@@ -56,57 +55,6 @@ pub(crate) struct Line {
     pub missing: bool,
 }
 
-/// A string that is borrowed unless it has escapes.
-#[derive(Deserialize)]
-struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
-
-/// The members of a JSON object of strings.
-#[derive(Default)]
-struct Members<'a>(Named<'a, Cow<'a, str>>);
-
-impl<'a, 'de: 'a> Deserialize<'de> for Members<'a> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_map(Self::default())
-    }
-}
-
-impl<'a, 'de: 'a> Visitor<'de> for Members<'a> {
-    type Value = Self;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object of strings")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
-        while let Some((Text(name), Text(text))) = map.next_entry()? {
-            self.0.push((name, text));
-        }
-        self.0
-            .sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-        Ok(self)
-    }
-}
-
-#[derive(Deserialize)]
-struct Decoded<'a> {
-    #[serde(borrow)]
-    id: Option<Text<'a>>,
-    #[serde(borrow)]
-    time: Text<'a>,
-    revision: u64,
-    #[serde(borrow)]
-    values: Members<'a>,
-    #[serde(borrow)]
-    dimensions: Members<'a>,
-    #[serde(default)]
-    sign: i8,
-    #[serde(default)]
-    voided: bool,
-    #[serde(default)]
-    missing: bool,
-    memo: Option<i8>,
-}
-
 fn as_time<S: Serializer>(time_ms: &u64, to: S) -> Result<S::Ok, S::Error> {
     UtcTime(*time_ms).serialize(to)
 }
@@ -139,31 +87,6 @@ impl<'a> Entry<'a> {
                 .collect(),
             ..Self::default()
         }
-    }
-
-    pub(crate) fn decode(json: &'a str) -> Result<Self, String> {
-        plain::scan(json).map_or_else(|| Self::parse(json), Ok)
-    }
-
-    /// Decodes any spelling.
-    pub(super) fn parse(json: &'a str) -> Result<Self, String> {
-        let line: Decoded<'a> = serde_json::from_str(json).map_err(|error| error.to_string())?;
-        let mut values = Named::new();
-        for (meter, text) in line.values.0 {
-            let value = Decimal::value(&text).map_err(|why| format!("a value {why}"))?;
-            values.push((meter, value));
-        }
-        Ok(Self {
-            id: line.id.map(|Text(id)| id),
-            time_ms: time_ms(&line.time.0)?,
-            revision: line.revision,
-            values,
-            dimensions: line.dimensions.0,
-            sign: line.memo.unwrap_or(line.sign),
-            voided: line.voided,
-            missing: line.missing,
-            members: None,
-        })
     }
 
     /// Appends the entry as a line of the books.
@@ -245,10 +168,6 @@ impl<'a> Entry<'a> {
 }
 
 impl Line {
-    pub(crate) fn decode(json: &str) -> Result<Self, String> {
-        Entry::decode(json)?.into_line()
-    }
-
     pub(crate) fn entry(&self) -> Entry<'_> {
         Entry {
             sign: self.sign,
@@ -273,8 +192,8 @@ impl BilledLines {
 
     /// Whether `line` bills the entry `listed`. An entry in another spelling is not recognized.
     pub(crate) fn bills(&self, line: &str, listed: &str) -> bool {
-        let billed = || line.strip_prefix(&self.head)?.strip_suffix(BILLED_END);
-        let members = || listed.strip_prefix('{')?.strip_suffix('}');
+        let billed = || line.strip_circumfix(&self.head, BILLED_END);
+        let members = || listed.strip_circumfix('{', '}');
         billed().is_some_and(|billed| Some(billed) == members())
     }
 }

@@ -12,6 +12,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use super::charge::{Charge, Measure};
+use headcount_model::shell_flag;
 
 /// The format that is written, and the latest that is read.
 ///
@@ -48,16 +49,15 @@ impl Tenants {
 impl fmt::Display for Tenants {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tenant(name) => write!(f, "--tenant {name:?}"),
+            Self::Tenant(name) => f.write_str(&shell_flag("--tenant", name)),
             Self::Prefix(prefix) if prefix.is_empty() => f.write_str("all tenants"),
-            Self::Prefix(prefix) => write!(f, "--prefix {prefix:?}"),
+            Self::Prefix(prefix) => f.write_str(&shell_flag("--prefix", prefix)),
         }
     }
 }
 
 /// The period that a closing bills. Later adjustments use the same meters and dimensions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Period {
     /// The start in RFC 3339, with the offset of the folder's zone.
     pub from: String,
@@ -101,7 +101,6 @@ impl Period {
 
 /// The content of `closing.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Manifest {
     /// The version of the format.
     pub version: u32,

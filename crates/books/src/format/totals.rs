@@ -22,7 +22,6 @@ pub(crate) type Group = BTreeMap<String, Option<String>>;
 
 /// What a closing bills for one tenant, meter, group and period.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Total {
     /// The tenant.
     pub tenant: String,
@@ -72,7 +71,6 @@ fn completes_escape(text: &str) -> bool {
 /// Prepares a dimension's text for [`csv_field`], which writes a newline as `\u000a`. A backslash
 /// that would read as such an escape becomes `\u005c`, and all others stay. Names and ids have no
 /// control characters, so they need none of this.
-#[must_use]
 pub fn escape_lookalikes(text: &str) -> Cow<'_, str> {
     if !text.contains("\\u00") {
         return text.into();
@@ -140,7 +138,7 @@ mod tests {
             let piece = |place| pieces[number / pieces.len().pow(place) % pieces.len()];
             let text = String::from_iter((0..4).map(piece));
             let field = csv_field(&escape_lookalikes(&text)).into_owned();
-            let quoted = (field.strip_prefix('"')).and_then(|rest| rest.strip_suffix('"'));
+            let quoted = field.strip_circumfix('"', '"');
             let cell = quoted.map_or_else(|| field.clone(), |text| text.replace("\"\"", "\""));
             assert_eq!(*cells.entry(cell).or_insert_with(|| text.clone()), text);
         }

@@ -82,9 +82,9 @@ fn written(from: Option<&str>, to: Option<&str>, zone: &TimeZone) -> Result<Stri
         from: from.unwrap_or(ALL_TIME[0]),
         to: Some(to.unwrap_or(ALL_TIME[1])),
         step: None,
-        zone,
+        zone: Some(zone),
     };
-    let schedule = Schedule::new_at(Resolution::Millisecond, asked, 0);
+    let schedule = Schedule::new(Resolution::Millisecond, asked, 0);
     let schedule = schedule.map_err(|error| format!("--{error}"))?;
     Ok(schedule.boundaries().swap_remove(to.is_some().into()))
 }

@@ -4,7 +4,7 @@
 //! selection of tenants.
 
 use headcount_calendar::zone;
-use headcount_model::DIMENSIONS_MAX;
+use headcount_model::{DIMENSIONS_MAX, shell_flag};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
@@ -147,7 +147,8 @@ impl Request {
                     quoted.collect::<Vec<_>>().join(", ")
                 });
                 return Err(format!(
-                    "--stop-meter {text:?} was never billed in this folder, which bills {billed}"
+                    "{} was never billed in this folder, which bills {billed}",
+                    shell_flag("--stop-meter", text)
                 ));
             }
         }
@@ -210,7 +211,8 @@ impl Request {
             {
                 return Err(format!(
                     "--ignore-meter names {meter:?}, but {text:?} is billed; omit the flag, or to \
-                     stop billing it, use --stop-meter {text:?}"
+                     stop billing it, use {}",
+                    shell_flag("--stop-meter", text)
                 ));
             }
         }
@@ -261,11 +263,11 @@ impl Request {
             ));
         }
         let flag = if let Some(text) = self.meters.iter().find(|text| !closed.bills(text)) {
-            format!("--meter {text:?}")
+            shell_flag("--meter", text)
         } else if let Some(text) = self.stopped_meters.iter().find(|text| closed.bills(text)) {
-            format!("--stop-meter {text:?}")
+            shell_flag("--stop-meter", text)
         } else if let Some(by) = by.filter(|by| *by != closed.by) {
-            format!("--by {:?}", by.join(","))
+            shell_flag("--by", &by.join(","))
         } else {
             return Ok(());
         };
@@ -356,6 +358,6 @@ mod tests {
             "--final-before is",
         );
         let one = |flags: &mut Request| flags.tenants = Some(Tenants::Tenant("eu-".into()));
-        refused(one, "--tenant \"eu-\" differs");
+        refused(one, "--tenant eu- differs");
     }
 }

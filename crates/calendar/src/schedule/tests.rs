@@ -15,9 +15,9 @@ fn schedule(from: &str, to: &str, step: &str, tz: &str) -> Result<Schedule, Sche
         from,
         to: Some(to).filter(|to| !to.is_empty()),
         step: step.parse().ok(),
-        zone: &zone(tz).expect("a zone"),
+        zone: Some(&zone(tz).expect("a zone")),
     };
-    Schedule::new(asked, NOW)
+    Schedule::new(Resolution::Quarter, asked, NOW)
 }
 
 fn boundaries(from: &str, to: &str, step: &str, tz: &str) -> Vec<String> {
@@ -60,10 +60,10 @@ fn the_31st_survives_february_and_the_last_bucket_ends_at_to() {
 
 #[test]
 fn readings_have_boundaries_on_any_millisecond_and_finer_digits_are_cut() {
-    let zone = &zone("Europe/London").expect("a zone");
+    let zone = Some(&zone("Europe/London").expect("a zone"));
     let at = |from, to, step| {
         let to = Some(to);
-        Schedule::new_at(
+        Schedule::new(
             Resolution::Millisecond,
             Asked {
                 from,
@@ -274,9 +274,9 @@ fn without_zone(from: &str, to: &str, step: &str) -> Schedule {
         from,
         to: Some(to),
         step: step.parse().ok(),
-        zone: &TimeZone::UTC,
+        zone: None,
     };
-    Schedule::following_from(asked, NOW).expect("valid")
+    Schedule::new(Resolution::Quarter, asked, NOW).expect("valid")
 }
 
 #[test]
@@ -343,9 +343,9 @@ fn boundaries_between_two_offsets_need_a_zone() {
         from,
         to: Some(april),
         step: Some(Step::Day),
-        zone: &TimeZone::UTC,
+        zone: None,
     };
-    let days = Schedule::following_from(asked, NOW);
+    let days = Schedule::new(Resolution::Quarter, asked, NOW);
     assert!(matches!(days, Err(ScheduleError::TwoOffsets)));
     // These have no boundary that depends on the zone.
     for (step, boundaries) in [("", 2), ("month", 2), ("hour", 31 * 24)] {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use headcount_model::PostKind;
 use reqwest::header::CONTENT_TYPE;
 use serde::Deserialize;
 
@@ -152,6 +153,10 @@ pub(super) async fn deliver(transport: &Transport, action: Action, items: &[Entr
                 }
                 _ if may_be_firewall && refusals < REFUSALS_MAX && is_reached(transport).await => {
                     refusals += 1;
+                    // This refusal came before any probe, so it may have been a brief outage.
+                    if refusals == 1 && batch.len() == 1 {
+                        continue;
+                    }
                     let (first, second) = batch.split_at(batch.len() / 2);
                     (batch.len() > 1).then(|| [second.to_vec(), first.to_vec()])
                 }
@@ -200,7 +205,7 @@ async fn is_reached(transport: &Transport) -> bool {
         .request_until(
             ClientError::is_retryable,
             &mut false,
-            path(Action::Add, Kind::Item),
+            &path(Action::Add, Kind::Item),
             |http, url| {
                 let request = http.post(url).header(CONTENT_TYPE, "application/x-ndjson");
                 request.body("\n").timeout(transport.options.timeout)
@@ -227,14 +232,15 @@ fn encode<'a, 'b>(items: &'a [&'b Entry]) -> (Bytes, &'a [&'b Entry]) {
     (body.into(), items)
 }
 
-fn path(action: Action, kind: Kind) -> &'static str {
-    match (action, kind) {
-        (Action::Add, Kind::Item) => "items?partial=true",
-        (Action::Add, Kind::Event) => "events?partial=true",
-        (Action::Add, Kind::Reading) => "readings?partial=true",
-        (Action::Void, _) => "voids?partial=true",
-        (Action::VoidReadings, _) => "readings/voids?partial=true",
-    }
+fn path(action: Action, kind: Kind) -> String {
+    let post = match (action, kind) {
+        (Action::Add, Kind::Item) => PostKind::Items,
+        (Action::Add, Kind::Event) => PostKind::Events,
+        (Action::Add, Kind::Reading) => PostKind::Readings,
+        (Action::Void, _) => PostKind::Voids,
+        (Action::VoidReadings, _) => PostKind::ReadingVoids,
+    };
+    format!("{}?partial=true", post.path().trim_start_matches('/'))
 }
 
 async fn post(
@@ -249,7 +255,7 @@ async fn post(
         transport.session.lock().held(),
     );
     let is_halved = |error: &ClientError| error.asks_for_halves() && batch.len() > 1;
-    let posted = transport.request_until(is_halved, may_count, path, |http, url| {
+    let posted = transport.request_until(is_halved, may_count, &path, |http, url| {
         held.add_to(http.post(url))
             .header(CONTENT_TYPE, "application/x-ndjson")
             .body(body.clone())

@@ -10,10 +10,10 @@ use super::Client;
 use super::reads::{decode, exact, within};
 use super::types::ReadError;
 use crate::error::ClientError;
-use crate::meters::{MeterNames, MeterRequest, MeterTenants, MeterUsage, Meters};
-use crate::params::MeterParams;
+use crate::meters::{MeterNames, MeterTenants, MeterUsage, Meters};
+use crate::params::{MeterParams, Query};
 use crate::route::Route;
-use crate::usage::Query;
+use crate::total::MeterTotal;
 
 /// The amounts that currently count for one reading id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,18 +81,6 @@ impl Client {
     ///
     /// # Errors
     /// [`ReadError`]. An inexact answer has the groups so far.
-    pub async fn meter(
-        &self,
-        tenant: &str,
-        request: &MeterRequest,
-    ) -> Result<MeterUsage, ReadError<MeterUsage>> {
-        self.meter_with(tenant, &request.into()).await
-    }
-
-    /// Like [`meter`](Self::meter), with [`MeterParams`].
-    ///
-    /// # Errors
-    /// As for [`meter`](Self::meter).
     pub async fn meter_with(
         &self,
         tenant: &str,
@@ -102,35 +90,8 @@ impl Client {
         pages.only_tenant().await
     }
 
-    /// Counts the distinct values of the dimension `of` in a tenant's readings of a meter. The
-    /// request's `measure` must be absent or `distinct`.
-    ///
-    /// Each bucket, each group and the total count a value once, so the counts do not add up.
-    ///
-    /// # Errors
-    /// As for [`meter`](Self::meter); also if the tenant has more values than the service's limit.
-    pub async fn distinct_meter(
-        &self,
-        tenant: &str,
-        request: &MeterRequest,
-        of: &str,
-    ) -> Result<MeterUsage, ReadError<MeterUsage>> {
-        self.meter_with(tenant, &MeterParams::from(request).distinct(of))
-            .await
-    }
-
     /// Live totals: lists the amounts of the tenants that begin with `prefix` and have the
     /// meter, or of those whose total is `at_least` a decimal. All pages have the same period.
-    pub fn meter_by_tenant(
-        &self,
-        prefix: &str,
-        at_least: Option<&str>,
-        request: &MeterRequest,
-    ) -> MeterPages {
-        self.meter_by_tenant_with(prefix, at_least, &request.into())
-    }
-
-    /// Like [`meter_by_tenant`](Self::meter_by_tenant), with [`MeterParams`].
     ///
     /// ```
     /// # #[tokio::main]
@@ -163,17 +124,23 @@ impl Client {
         self.meter_pages(MeterTenants::All { prefix, at_least }, params)
     }
 
-    /// Lists the live totals of [`distinct_meter`](Self::distinct_meter). Selects tenants like
-    /// [`meter_by_tenant`](Self::meter_by_tenant).
-    pub fn distinct_meter_by_tenant(
+    /// Adds up the sums or counts of the tenants that begin with `prefix` and that the key may
+    /// read.
+    ///
+    /// # Errors
+    /// [`ReadError`]; also for more than 10,000 groups, or if the service needs more than 60 s.
+    pub async fn meter_total_with(
         &self,
         prefix: &str,
-        at_least: Option<&str>,
-        request: &MeterRequest,
-        of: &str,
-    ) -> MeterPages {
-        let params = MeterParams::from(request).distinct(of);
-        self.meter_by_tenant_with(prefix, at_least, &params)
+        params: &MeterParams,
+    ) -> Result<MeterTotal, ReadError<MeterTotal>> {
+        let (target, query) = params.total_target(prefix)?;
+        let total = params.total(&self.read(&target, query).await?)?;
+        if total.exact {
+            Ok(total)
+        } else {
+            Err(ReadError::Inexact(total))
+        }
     }
 
     fn meter_pages(&self, tenants: MeterTenants, params: &MeterParams) -> MeterPages {
@@ -241,7 +208,7 @@ impl MeterPages {
             let cursor = self.cursor.as_deref();
             let (target, query) = self.params.target(&self.tenants, cursor)?;
             let answer = self.client.read(&target, query).await?;
-            let page = self.params.page(&self.tenants, cursor, &answer)?;
+            let page = self.params.page(&self.tenants, cursor, decode(&answer)?)?;
             page.check_after(self.open.as_ref().map(|open| open.tenant.as_str()))?;
             self.params.keep_period_of(&page);
             if self.cursor.is_none() {

@@ -3,11 +3,15 @@
 //! Invariant: an added item becomes durable, comes back in a [`DeliveryError`], or waits in the
 //! default spool.
 
+#![expect(
+    clippy::result_large_err,
+    reason = "an inexact answer is as large as an exact one"
+)]
+
 mod delivery;
 mod leftovers;
 mod meters;
 mod queue;
-mod rankings;
 mod reading_list;
 mod reads;
 mod retention;
@@ -32,6 +36,7 @@ pub use types::{Conflict, DeliveryError, DeliveryErrorKind, Failure, Item, Optio
 use crate::error::ClientError;
 use crate::reading::Reading;
 use queue::Queue;
+use sender::Sender;
 use spool::Spool;
 use transport::Transport;
 use types::Entry;
@@ -100,7 +105,7 @@ impl Client {
     }
 
     fn over(transport: Transport, spool: Spool) -> Self {
-        let queue = Arc::new(Queue::new(transport, spool));
+        let queue = Arc::new(Queue::new(transport, spool, Sender::start));
         Self {
             _owner: Arc::new(Owner(Arc::clone(&queue))),
             queue,

@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::delivery::{Outcome, Refusal};
 use super::leftovers::{deliver_leftovers, discard};
-use super::sender::Sender;
 use super::spool::{Shelf, Spool};
 use super::transport::Transport;
 use super::types::{Conflict, DeliveryError, DeliveryErrorKind, Entry};
@@ -98,16 +97,19 @@ pub(super) struct Queue {
     spool: Spool,
     /// Whether the default spool may still have items of earlier clients.
     has_leftovers: tokio::sync::Mutex<bool>,
+    /// Starts a task that delivers the queue.
+    spawn_sender: fn(Arc<Self>),
 }
 
 impl Queue {
-    pub(super) fn new(transport: Transport, spool: Spool) -> Self {
+    pub(super) fn new(transport: Transport, spool: Spool, spawn_sender: fn(Arc<Self>)) -> Self {
         Self {
             transport,
             state: Mutex::default(),
             changed: Notify::new(),
             spool,
             has_leftovers: true.into(),
+            spawn_sender,
         }
     }
 
@@ -164,7 +166,7 @@ impl Queue {
         if state.pending() > 0 && !mem::replace(&mut state.has_sender, true) {
             // A runtime that is ending drops the sender at once, which locks the state.
             drop(state);
-            Sender::start(Arc::clone(self));
+            (self.spawn_sender)(Arc::clone(self));
         }
     }
 

@@ -6,17 +6,12 @@ use super::Client;
 use super::reads::{decode, within};
 use super::types::ReadError;
 use crate::params::ReadingsParams;
-use crate::reading_list::{Listed, ListedReading, ReadingsRequest};
+use crate::reading_list::{Listed, ListedReading};
 use crate::route::Route;
 
 impl Client {
     /// Lists the readings behind a total, by time. While nothing changes, they add up to a meter's
     /// sum and count for the same period and filters.
-    pub fn readings(&self, tenant: &str, request: &ReadingsRequest) -> ReadingPages {
-        self.readings_with(tenant, &request.into())
-    }
-
-    /// Like [`readings`](Self::readings), with [`ReadingsParams`].
     ///
     /// ```
     /// # #[tokio::main]

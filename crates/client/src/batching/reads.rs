@@ -12,11 +12,11 @@ use super::Client;
 use super::types::ReadError;
 use crate::cohorts::TenantCohorts;
 use crate::error::ClientError;
-use crate::params::UsageParams;
+use crate::params::{Query, UsageParams};
 use crate::public::{TenantCount, requests};
 use crate::route::Route;
 use crate::tenants::{self, TenantsPage, check_cursor};
-use crate::usage::{self, Query, Rolling, TenantUsage, UsagePage, UsageRequest};
+use crate::usage::{self, TenantUsage, UsagePage};
 
 /// How long the service may scan for a read of usage, or a page of readings.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -108,18 +108,6 @@ impl Client {
     ///
     /// # Errors
     /// [`ReadError`].
-    pub async fn usage(
-        &self,
-        tenant: &str,
-        period: &UsageRequest,
-    ) -> Result<TenantUsage, ReadError<TenantUsage>> {
-        self.usage_with(tenant, &period.into()).await
-    }
-
-    /// Like [`usage`](Self::usage), with [`UsageParams`].
-    ///
-    /// # Errors
-    /// As for [`usage`](Self::usage).
     pub async fn usage_with(
         &self,
         tenant: &str,
@@ -129,38 +117,10 @@ impl Client {
         exact(&self.read(&route.target, period.query()).await?, decode)
     }
 
-    /// Returns the usage of a tenant, in which each bucket counts the ids of the `window` steps
-    /// that end with it. That needs a `step`, and the measure `distinct`.
-    ///
-    /// # Errors
-    /// [`ReadError`].
-    pub async fn rolling_usage(
-        &self,
-        tenant: &str,
-        period: &UsageRequest,
-        window: u32,
-    ) -> Result<Rolling<TenantUsage>, ReadError<Rolling<TenantUsage>>> {
-        let route = Route::usage(tenant)?;
-        let query = UsageParams::from(period).window(window).query();
-        exact(&self.read(&route.target, query).await?, decode)
-    }
-
     /// Returns the cohorts of a tenant in a period, which has no `measure` and at most 100 buckets.
     ///
     /// # Errors
     /// [`ReadError`].
-    pub async fn cohorts(
-        &self,
-        tenant: &str,
-        period: &UsageRequest,
-    ) -> Result<TenantCohorts, ReadError<TenantCohorts>> {
-        self.cohorts_with(tenant, &period.into()).await
-    }
-
-    /// Like [`cohorts`](Self::cohorts), with [`UsageParams`].
-    ///
-    /// # Errors
-    /// As for [`cohorts`](Self::cohorts).
     pub async fn cohorts_with(
         &self,
         tenant: &str,
@@ -176,29 +136,9 @@ impl Client {
     }
 
     /// Lists the usage of the tenants that begin with `prefix`. All pages have the same period.
-    pub fn usage_by_tenant(&self, prefix: &str, period: &UsageRequest) -> Pages<TenantUsage> {
-        self.usage_by_tenant_with(prefix, &period.into())
-    }
-
-    /// Like [`usage_by_tenant`](Self::usage_by_tenant), with [`UsageParams`].
     pub fn usage_by_tenant_with(&self, prefix: &str, period: &UsageParams) -> Pages<TenantUsage> {
         self.pages("usage", prefix, period.query(), |page| {
             Ok(UsagePage::from(decode::<usage::Listed>(page)?).tenants)
-        })
-    }
-
-    /// Lists the usage of tenants in the windows of [`rolling_usage`](Self::rolling_usage).
-    pub fn rolling_usage_by_tenant(
-        &self,
-        prefix: &str,
-        period: &UsageRequest,
-        window: u32,
-    ) -> Pages<Rolling<TenantUsage>> {
-        let query = UsageParams::from(period).window(window).query();
-        self.pages("usage", prefix, query, |page| {
-            let Rolling { window, usage } = decode::<Rolling<usage::Listed>>(page)?;
-            let tenants = UsagePage::from(usage).tenants.into_iter();
-            Ok(tenants.map(|usage| Rolling { window, usage }).collect())
         })
     }
 
@@ -238,7 +178,7 @@ impl Client {
         tokens.extend(given.map(|(_, token)| token));
         if !transport.options.strong && !needs_strong {
             match self.ask(path, &query, &tokens, false).await {
-                // An earlier release takes one token, and a restored service lacks old ones.
+                // A restored service lacks old tokens.
                 Err(ClientError::Refused { status: 400, .. }) if tokens.len() > 1 => {}
                 Ok(answer) if answer["exact"] != true && tokens.len() > 1 => {}
                 answer => return Ok(answer?),

@@ -8,8 +8,8 @@ use super::Client;
 use super::reads::{decode, exact};
 use super::types::ReadError;
 use crate::error::ClientError;
+use crate::params::Query;
 use crate::retention::{Horizon, PATH};
-use crate::usage::Query;
 
 #[derive(Deserialize)]
 struct Raised {
@@ -24,12 +24,10 @@ impl Client {
     /// # Errors
     /// [`ReadError`].
     pub async fn horizon(&self) -> Result<Option<String>, ReadError<Option<String>>> {
-        match self.read(PATH, Query::new()).await {
-            Err(ReadError::Request(ClientError::Refused { status: 404, .. })) => Ok(None),
-            answer => exact(&answer?, |answer| {
-                Ok(decode::<Horizon>(answer)?.expired_before)
-            }),
-        }
+        let answer = self.read(PATH, Query::new()).await?;
+        exact(&answer, |answer| {
+            Ok(decode::<Horizon>(answer)?.expired_before)
+        })
     }
 
     /// Sends what is queued, then permanently expires all tenants' earlier readings, like

@@ -10,7 +10,7 @@ use reqwest::header::CONTENT_TYPE;
 use tokio::time::{Instant, sleep};
 
 use super::Client;
-use super::transport::{Transport, without_remedy};
+use super::transport::Transport;
 use crate::error::{ClientError, no_answer};
 use crate::post::may_count;
 use crate::public::{PublicClient, endpoint};
@@ -56,11 +56,7 @@ impl Client {
         let prepared = reading.prepare(SystemTime::now());
         let decided = match prepared.and_then(|()| encode(&reading, limits)) {
             Ok(body) => attempts.until_decided(body, deadline).await,
-            Err(detail) => Err(ClientError::Refused {
-                status: 422,
-                detail,
-                item_errors: Vec::new(),
-            }),
+            Err(detail) => Err(ClientError::refused(422, detail)),
         };
         let may_count = attempts.may_count;
         match decided {
@@ -79,7 +75,7 @@ impl Client {
                 reading,
             }),
             Err(error) => Err(SpendError {
-                error: without_remedy(error),
+                error,
                 may_count,
                 reading: Box::new(reading),
             }),
@@ -124,10 +120,12 @@ impl Attempts<'_> {
             };
             let has_timed_out =
                 matches!(error, ClientError::NoAnswer(_)) && sent.elapsed() >= timeout;
-            delay = if has_timed_out {
+            // A timeout or a 503 may concern only this tenant, so neither delays other requests.
+            let is_503 = matches!(error, ClientError::Unavailable { status: 503, .. });
+            delay = if has_timed_out || is_503 {
                 retries.pause_alone(error.clone(), Instant::now())?
             } else {
-                retries.after_spend(error.clone(), Instant::now())?
+                retries.after_at(error.clone(), Instant::now())?
             };
         }
         Err(error)

@@ -15,7 +15,6 @@ use super::warnings::Warnings;
 use crate::error::{ClientError, no_answer};
 use crate::public::{PublicClient, endpoint};
 use crate::retries::{Coordinators, Retries};
-use crate::route::explain;
 
 pub(super) struct Transport {
     pub options: Options,
@@ -30,7 +29,8 @@ impl Transport {
     pub(super) fn new(urls: Vec<String>, mut options: Options) -> Result<Self, ClientError> {
         let key = options.key.as_deref().unwrap_or_default();
         let nodes = urls.iter().map(|url| PublicClient::new(url)?.with_key(key));
-        let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
+        let mut nodes = nodes.collect::<Result<Vec<_>, _>>()?;
+        nodes.iter_mut().for_each(|node| node.adds_remedy = false);
         if nodes.is_empty() {
             return Err(ClientError::Url(String::new()));
         }
@@ -97,22 +97,9 @@ impl Transport {
                 .map_err(|it| no_answer(&it))
                 .and_then(|it| it.decode())
             {
-                Err(error) if !is_final(&error) => {
-                    let after = retries.after(error);
-                    delay = after.map_err(|error| explain(path, without_remedy(error)))?;
-                }
-                outcome => return outcome.map_err(|error| explain(path, without_remedy(error))),
+                Err(error) if !is_final(&error) => delay = retries.after(error)?,
+                outcome => return outcome,
             }
         }
     }
-}
-
-/// Removes the advice for commands: this client does not read `HEADCOUNT_KEY`.
-pub(super) fn without_remedy(mut error: ClientError) -> ClientError {
-    if let ClientError::Refused { status, detail, .. } = &mut error
-        && let Some(rest) = detail.strip_suffix(&ClientError::with_remedy(*status, String::new()))
-    {
-        detail.truncate(rest.len());
-    }
-    error
 }

@@ -28,7 +28,7 @@ pub struct Options {
     pub timeout: Duration,
     /// How long a request is retried, or a flush waits: 60 s by default.
     pub retry_for: Duration,
-    /// Whether reads also include what other clients have posted to other coordinators.
+    /// Whether a majority of a cluster's counters must confirm each read.
     pub strong: bool,
 }
 
@@ -225,11 +225,7 @@ impl Entry {
 
 /// The error of an item that no service accepts.
 pub(super) fn invalid(detail: String) -> ClientError {
-    ClientError::Refused {
-        status: 422,
-        detail,
-        item_errors: Vec::new(),
-    }
+    ClientError::refused(422, detail)
 }
 
 /// What a [`DeliveryError`] means for its items.

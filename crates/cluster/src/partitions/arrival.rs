@@ -19,7 +19,8 @@ use headcount_counter::MergeHarm;
 use headcount_log_amqp::{
     AmqpOptions, Announcement, HistoryCheck, HistoryVerdict, publish_barrier, survey_counters,
 };
-use headcount_model::{CounterName, ErasedTenants, Horizon};
+use headcount_model::{ErasedTenants, Horizon};
+use headcount_replication::CounterName;
 use headcount_rpc::{Peer, QueryError, erased_tenants};
 
 /// The most partitions that are surveyed concurrently. Each survey opens a broker connection.
@@ -127,7 +128,6 @@ async fn erasure_harm(
 impl Arrivals {
     /// Creates the admission check. `amqp` holds the cluster-wide options; `parts` tracks the
     /// settings.
-    #[must_use]
     pub fn new(amqp: AmqpOptions, parts: watch::Receiver<Parts>, connect: Connect) -> Arc<Self> {
         Arc::new(Self {
             amqp,
@@ -145,7 +145,6 @@ impl Arrivals {
     }
 
     /// Returns the callback through which the counters' logs ask for the verdict.
-    #[must_use]
     pub fn check(self: &Arc<Self>) -> HistoryCheck {
         let arrivals = Arc::clone(self);
         HistoryCheck(Arc::new(move || Arc::clone(&arrivals).verdict().boxed()))
@@ -385,9 +384,9 @@ mod tests {
     use super::*;
     use headcount_counter::CounterTask;
     use headcount_log_amqp::{Role, ServiceClaim};
-    use headcount_model::{ItemHash, Partition, Partitioning, TenantItems, TenantName};
+    use headcount_model::{ItemHash, Partitioning, TenantItems, TenantName};
+    use headcount_store::Store;
     use headcount_store::memory::MemoryStore;
-    use headcount_store::{Store, StoreShape};
 
     /// The name encodes the counter's properties. Its first word is the node.
     fn counter(name: &&str) -> Arc<Announcement> {
@@ -442,8 +441,8 @@ mod tests {
     async fn a_mark_is_harmless_if_any_complete_counter_has_it() {
         let (tenant, partitioning) = (TenantName::new("t").expect("valid"), Partitioning::SINGLE);
         let holding = |items: TenantItems| -> Witness {
-            let mut store = MemoryStore::new(StoreShape { partitioning });
-            let inserted = store.insert_all(Partition(0), &[items], None);
+            let mut store = MemoryStore::default();
+            let inserted = store.insert_all(&[items], None);
             inserted.expect("inserted");
             store.commit().expect("commits");
             Arc::new(CounterTask::new("c".into(), 1, store, headcount_log::local().1).1)

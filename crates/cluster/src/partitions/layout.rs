@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use headcount_coordinator::CoordinatorOptions;
-use headcount_log_amqp::{AmqpOptions, Layout, NamedCounters, PlacedReplica, SMALL_FRAME_BYTES};
-use headcount_model::{CounterName, Division, Epoch, Holders, Partition, Partitioning};
+use headcount_log_amqp::{AmqpOptions, Layout, NamedCounters, PlacedReplica};
+use headcount_model::{Partition, Partitioning};
+use headcount_replication::{CounterName, Division, Epoch, Holders};
 
 /// One partition of a cluster.
 pub struct ClusterPart {
@@ -22,7 +23,6 @@ pub struct ClusterPart {
 pub type Parts = Arc<[ClusterPart]>;
 
 /// The partitions of the cluster with this prefix.
-#[must_use]
 pub fn partitions(division: &Division, prefix: &str) -> Parts {
     let partitioning = division.partitioning;
     if partitioning.only().is_some() {
@@ -59,14 +59,15 @@ pub fn partitions(division: &Division, prefix: &str) -> Parts {
 }
 
 /// The label in the names of a partition's directories and broker objects, such as `p3of8`.
-#[must_use]
 pub fn place(partition: Partition, partitioning: Partitioning) -> String {
     format!("p{partition}of{}", partitioning.count())
 }
 
 /// The directory name of a replica that was assigned by membership change number `since`.
-#[must_use]
-pub fn dir_name((partition, since): (Partition, usize), partitioning: Partitioning) -> String {
+pub(crate) fn dir_name(
+    (partition, since): (Partition, usize),
+    partitioning: Partitioning,
+) -> String {
     let place = place(partition, partitioning);
     match since {
         0 => place,
@@ -75,7 +76,6 @@ pub fn dir_name((partition, since): (Partition, usize), partitioning: Partitioni
 }
 
 /// The replica name and directory name for a partition assigned to `counter` by change `since`.
-#[must_use]
 pub fn replica_names(
     counter: &CounterName,
     (partition, since): (Partition, usize),
@@ -103,7 +103,6 @@ fn replica_name(counter: &CounterName, partition: Option<Partition>, since: usiz
 }
 
 /// The limits of each partition's coordinator. The configured admission budget is split evenly.
-#[must_use]
 pub fn options_of_each(
     options: CoordinatorOptions,
     partitioning: Partitioning,
@@ -116,14 +115,12 @@ pub fn options_of_each(
 
 impl ClusterPart {
     /// The only partition of a cluster.
-    #[must_use]
     pub fn undivided(holders: Holders) -> Self {
         let placed = None;
         Self { placed, holders }
     }
 
     /// The names of the partition's current replicas.
-    #[must_use]
     pub fn counters(&self) -> Vec<CounterName> {
         let present = self.holders.present.iter();
         present
@@ -132,7 +129,6 @@ impl ClusterPart {
     }
 
     /// The names of the partition's former replicas.
-    #[must_use]
     pub fn former(&self) -> Vec<CounterName> {
         let former = self.holders.former.iter();
         former
@@ -141,26 +137,22 @@ impl ClusterPart {
     }
 
     /// The partition; `None` in a single-partition cluster.
-    #[must_use]
     pub fn partition(&self) -> Option<Partition> {
         self.placed.as_ref().map(|(partition, _)| *partition)
     }
 
     /// The number of partitions of the cluster.
-    #[must_use]
     pub fn partitioning(&self) -> Partitioning {
         self.division()
             .map_or(Partitioning::SINGLE, |division| division.partitioning)
     }
 
     /// How the whole cluster is divided; `None` if there is one partition.
-    #[must_use]
     pub fn division(&self) -> Option<&Division> {
         self.placed.as_ref().map(|(_, layout)| &layout.division)
     }
 
     /// Whether the cluster has other partitions.
-    #[must_use]
     pub fn is_one_of_several(&self) -> bool {
         self.partition().is_some()
     }
@@ -171,7 +163,6 @@ impl ClusterPart {
     }
 
     /// The current replicas, former replicas and layout, as a coordinator's log needs them.
-    #[must_use]
     pub fn named(&self) -> NamedCounters {
         NamedCounters {
             counters: self.counters(),
@@ -189,7 +180,6 @@ impl ClusterPart {
     }
 
     /// The partition's index in [`Parts`].
-    #[must_use]
     pub fn number(&self) -> usize {
         self.partition().map_or(0, |partition| partition.0.into())
     }
@@ -200,31 +190,30 @@ impl ClusterPart {
 
     /// The replicas of this partition on `counter`: the current replica, and former replicas whose
     /// directories still exist.
-    #[must_use]
     pub fn replicas_of(
         &self,
         counter: &CounterName,
         data_dir: &Path,
         exists: impl Fn(&Path) -> bool,
     ) -> Vec<OwnReplica<'_>> {
-        let replica = |since, tenure| OwnReplica {
+        let replica = |since, state| OwnReplica {
             part: self,
             name: self.replica(counter, since),
             since,
             dir: self.dir(data_dir, since),
-            tenure,
+            state,
         };
         let present = match (self.partition(), self.holders.present.get(counter)) {
-            (None, _) => Some(replica(0, Tenure::Present)),
-            (_, since) => since.map(|since| replica(*since, Tenure::Present)),
+            (None, _) => Some(replica(0, ReplicaState::Present)),
+            (_, since) => since.map(|since| replica(*since, ReplicaState::Present)),
         };
         let former = self.holders.former.iter();
         let former = former.filter(|(name, _)| name == counter);
         let former = former.filter_map(|(_, since)| {
-            let former = replica(*since, Tenure::Former);
+            let former = replica(*since, ReplicaState::Former);
             let ended = OwnReplica {
                 dir: ended_dir(&former.dir),
-                ..replica(*since, Tenure::Ended)
+                ..replica(*since, ReplicaState::Ended)
             };
             let is_there = exists(&former.dir);
             is_there
@@ -236,7 +225,6 @@ impl ClusterPart {
 
     /// Derives the partition's broker options from the cluster-wide `amqp`, with `counters` as
     /// witnesses.
-    #[must_use]
     pub fn amqp(&self, amqp: &AmqpOptions, counters: Vec<CounterName>) -> AmqpOptions {
         let amqp = AmqpOptions {
             witnesses: counters.into(),
@@ -244,7 +232,6 @@ impl ClusterPart {
         };
         AmqpOptions {
             prefix: prefix_of(&amqp.prefix, self.partition(), self.partitioning()),
-            frame_bytes_max: self.partition().map(|_| SMALL_FRAME_BYTES),
             layout: self.layout(),
             ..amqp
         }
@@ -256,13 +243,11 @@ impl ClusterPart {
     }
 
     /// The epoch of a coordinator's batches in this partition.
-    #[must_use]
     pub fn epoch(&self, epoch: Epoch) -> Epoch {
         epoch.in_partition(self.partition().unwrap_or(Partition(0)))
     }
 
     /// The limits of this partition's coordinator.
-    #[must_use]
     pub fn options(&self, options: CoordinatorOptions) -> CoordinatorOptions {
         options_of_each(options, self.partitioning())
     }
@@ -277,14 +262,13 @@ impl ClusterPart {
 }
 
 /// The path of a retired replica's directory until its deletion.
-#[must_use]
 pub fn ended_dir(dir: &Path) -> PathBuf {
     dir.with_extension("ended")
 }
 
 /// A replica's stage in its life cycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Tenure {
+pub enum ReplicaState {
     /// The partition is currently assigned to this replica.
     Present,
     /// The partition has moved to other counters, which may still need this replica.
@@ -304,12 +288,11 @@ pub struct OwnReplica<'p> {
     /// The replica's data directory.
     pub dir: PathBuf,
     /// Whether the replica is current, former or retired.
-    pub tenure: Tenure,
+    pub state: ReplicaState,
 }
 
 impl OwnReplica<'_> {
     /// Derives the replica's broker options from the cluster-wide `amqp`.
-    #[must_use]
     pub fn amqp(&self, amqp: &AmqpOptions) -> AmqpOptions {
         let mut witnesses = vec![self.name.clone()];
         witnesses.extend(self.part.counters());

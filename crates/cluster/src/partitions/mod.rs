@@ -15,8 +15,8 @@ mod witness;
 
 pub use arrival::{Arrivals, Arriving};
 pub use layout::{
-    ClusterPart, OwnReplica, Parts, Tenure, dir_name, ended_dir, options_of_each, partitions,
-    place, replica_names,
+    ClusterPart, OwnReplica, Parts, ReplicaState, ended_dir, options_of_each, partitions, place,
+    replica_names,
 };
 pub use partition_move::PartitionMove;
 pub use renaming::follow_changes;

@@ -8,7 +8,7 @@
 use tokio::time::Instant;
 
 use headcount_log_amqp::{Nodes, Role};
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 use headcount_runtime::timers::TIMERS;
 
 /// The move of a partition away from a counter.
@@ -22,7 +22,6 @@ pub struct PartitionMove {
 
 impl PartitionMove {
     /// The move from `former`, whose partition the counters `successors` hold now.
-    #[must_use]
     pub fn new(former: CounterName, successors: Vec<CounterName>) -> Self {
         Self {
             former,
@@ -33,7 +32,6 @@ impl PartitionMove {
     }
 
     /// The counters that hold the partition now.
-    #[must_use]
     pub fn successors(&self) -> &[CounterName] {
         &self.successors
     }
@@ -57,12 +55,11 @@ impl PartitionMove {
     }
 
     /// Restarts the settling period, because the former replica is needed for another reason.
-    pub fn unsettle(&mut self) {
+    pub(crate) fn unsettle(&mut self) {
         self.settled_since = None;
     }
 
     /// Why the former replica is still needed according to recent announcements, or `None`.
-    #[must_use]
     pub fn why_needed(&self, nodes: &Nodes, now: Instant) -> Option<String> {
         let heard = nodes.values();
         let heard = heard.filter(|node| now.duration_since(node.seen_at) <= TIMERS.silent_max);

@@ -6,7 +6,6 @@
 //! the previous counters for a minute, but no answer relies on that: a coordinator that starts
 //! later never learns of them.
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +18,7 @@ use super::layout::Parts;
 use super::partition_move::is_heard_complete;
 use crate::coordinator::CoordinatorNode;
 use headcount_log_amqp::{AmqpOptions, NamedCounters, Nodes, Rename, announce_division};
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 use headcount_runtime::supervisor::Task;
 
 /// Interval at which a coordinator checks whether the new replicas of a change are complete.
@@ -36,7 +35,7 @@ pub async fn follow_changes(
     parts: &Parts,
     changes: impl Stream<Item = Parts>,
     amqp: &AmqpOptions,
-) -> Infallible {
+) -> ! {
     assert_eq!(
         nodes.len(),
         parts.len(),
@@ -92,8 +91,7 @@ impl CoordinatorNode {
 
     /// Whether all new counters in `next` are complete, so that the log may
     /// [switch](headcount_log_amqp::AmqpLog::rename) to them.
-    #[must_use]
-    pub fn is_ready_for(&self, next: &[CounterName]) -> bool {
+    pub(crate) fn is_ready_for(&self, next: &[CounterName]) -> bool {
         let named = self.log.status().borrow().named.clone();
         let nodes = self.presence.nodes().borrow().clone();
         named.is_some_and(|named| is_ready(&named, next, &nodes, Instant::now()))

@@ -15,8 +15,8 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use super::layout::{ClusterPart, OwnReplica, Parts};
 use super::partition_move::PartitionMove;
 use headcount_counter::NotHandedOver;
-use headcount_log_amqp::{AmqpOptions, Nodes, OperatorError, remove_counter_unless};
-use headcount_model::CounterName;
+use headcount_log_amqp::{AmqpOptions, Nodes, OperatorError, remove_counter};
+use headcount_replication::CounterName;
 
 /// Interval at which a replica of a moved partition checks whether it may end.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ pub trait RetiringReplica: Send + 'static {
         _: bool,
     ) -> BoxFuture<'static, Result<(), NotHandedOver>>;
 
-    /// Stops the replica and durably marks it as [ended](super::Tenure::Ended).
+    /// Stops the replica and durably marks it as [ended](super::ReplicaState::Ended).
     fn end(self) -> impl Future<Output = Result<Self::Data, Self::Error>> + Send;
 
     /// Deletes the replica's data, including the mark that `end` wrote.
@@ -57,7 +57,6 @@ pub struct FormerReplica {
 
 impl FormerReplica {
     /// Describes `own`. `amqp` holds the partition's broker options; `parts` tracks the settings.
-    #[must_use]
     pub fn new(own: &OwnReplica<'_>, amqp: AmqpOptions, parts: watch::Receiver<Parts>) -> Self {
         Self {
             name: own.name.clone(),
@@ -80,8 +79,7 @@ impl FormerReplica {
     /// successor has become incomplete again.
     async fn remove<R: RetiringReplica>(self, data: R::Data) -> Result<(), R::Error> {
         let why_not = |nodes: &Nodes| self.moved().why_needed(nodes, Instant::now());
-        while let Err(error) = remove_counter_unless(self.amqp.clone(), &self.name, &why_not).await
-        {
+        while let Err(error) = remove_counter(self.amqp.clone(), &self.name, &why_not).await {
             tracing::warn!(%error, counter = %self.name,
                 "partition has moved, but the queue of its former replica is not deleted yet; \
                  trying again");
@@ -234,7 +232,7 @@ pub async fn remove_departed(
     let removed = replicas.map(async |(part, name)| {
         let moved = PartitionMove::new(name.clone(), part.counters());
         let why_not = |nodes: &Nodes| moved.why_needed(nodes, Instant::now());
-        remove_counter_unless(part.amqp_of_all(amqp), &name, &why_not).await
+        remove_counter(part.amqp_of_all(amqp), &name, &why_not).await
     });
     // Let every removal finish: a cancelled removal would hold its partition's lock for a while.
     join_all(removed)
@@ -249,7 +247,7 @@ mod tests {
 
     use super::*;
     use headcount_log_amqp::{Announcement, HeardNode, Role};
-    use headcount_model::Holders;
+    use headcount_replication::Holders;
 
     /// A replica whose successors have everything.
     struct Spare(Nodes);

@@ -5,7 +5,7 @@
 use tokio::sync::mpsc;
 
 use headcount_log_amqp::{AmqpOptions, Heard, hear_divisions};
-use headcount_model::Division;
+use headcount_replication::Division;
 use headcount_runtime::supervisor::Task;
 
 /// The most buffered announcements. Dropping the excess is safe, because coordinators repeat them.
@@ -20,7 +20,6 @@ pub struct SchemeWatch {
 
 impl SchemeWatch {
     /// Starts to listen. Must be called on a Tokio runtime.
-    #[must_use]
     pub fn start(amqp: &AmqpOptions) -> Self {
         let (hearing, heard) = mpsc::channel(HEARD_MAX);
         let hearing = hear_divisions(amqp.clone(), hearing);

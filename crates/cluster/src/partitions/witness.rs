@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use headcount_model::{BatchId, Requirement};
+use headcount_replication::{BatchId, Requirement};
 use headcount_rpc::{ColdEpochs, ColdPages, Coverage, Peer, QueryError, ReadRequirement};
 
 /// How long a counter that is behind gets to apply the batches of a restored store.
@@ -100,10 +100,10 @@ mod tests {
     use super::*;
     use headcount_counter::CounterTask;
     use headcount_log::LocalLog;
-    use headcount_model::{Epoch, Partition, Partitioning, Position};
+    use headcount_replication::{Epoch, Position};
+    use headcount_store::Store;
     use headcount_store::disk::DiskOptions;
     use headcount_store::disk::sim_disk::SimDisk;
-    use headcount_store::{Store, StoreShape};
 
     /// A counter with 1,000 cold epochs. The last has `last` batches, and each other epoch has one.
     async fn counter(name: &str, last: u64) -> (LocalLog, Witness) {
@@ -111,19 +111,17 @@ mod tests {
         let older = (1..1_000).map(|epoch| (epoch, 1));
         for (epoch, sequence) in older.chain((1..=last).map(|sequence| (1_000, sequence))) {
             let id = BatchId {
-                partition: Partition(0),
                 epoch: Epoch(epoch),
                 sequence,
             };
             position.record(id, 0);
         }
-        let partitioning = Partitioning::SINGLE;
         let options = DiskOptions {
             memory_bytes_max: 1 << 16,
             live_epochs_max: 1,
             ..DiskOptions::default()
         };
-        let opened = SimDisk::default().open(StoreShape { partitioning }, options);
+        let opened = SimDisk::default().open(options);
         let mut store = opened.expect("opened");
         store.begin_ingest().expect("begun");
         store.finish_ingest(&position, true).expect("ingested");

@@ -7,7 +7,7 @@
 
 use std::sync::OnceLock;
 
-use headcount_model::{Epoch, EpochKey, EpochsDigest, Partition, Requirement, Sequences};
+use headcount_replication::{Epoch, EpochsDigest, Requirement, Sequences};
 use headcount_rpc::{ColdPages, Coverage, Revision};
 
 /// How a state of a counter differs from the floor.
@@ -33,7 +33,7 @@ pub(crate) struct Comparison {
     pub(crate) pages: Option<ColdPages>,
     live: Requirement,
     /// The last epoch of the last page.
-    after: Option<EpochKey>,
+    after: Option<Epoch>,
     lacking_max: usize,
 }
 
@@ -48,9 +48,10 @@ impl Comparison {
             lacking: Requirement::default(),
             lacks_more: false,
         };
-        let required = whole.covered.iter().filter_map(|(partition, epoch, _)| {
-            Some((partition, epoch, floor.batches.get(partition, epoch)?))
-        });
+        let required = whole
+            .covered
+            .iter()
+            .filter_map(|(epoch, _)| Some((epoch, floor.batches.get(epoch)?)));
         found.add_lacking(required, &whole.covered, lacking_max);
         Self {
             floor: floor.digest(),
@@ -70,8 +71,8 @@ impl Comparison {
         let required = floor
             .batches
             .iter_after(self.after)
-            .take_while(|&(partition, epoch, _)| last.is_none_or(|last| (partition, epoch) <= last))
-            .filter(|&(partition, epoch, _)| self.live.get(partition, epoch).is_none());
+            .take_while(|&(epoch, _)| last.is_none_or(|last| epoch <= last))
+            .filter(|&(epoch, _)| self.live.get(epoch).is_none());
         self.found.add_lacking(required, &page, self.lacking_max);
         self.found.beyond.union_with(&page.beyond(&floor.batches));
         self.after = last;
@@ -84,14 +85,12 @@ impl Comparison {
 impl Difference {
     fn add_lacking<'f>(
         &mut self,
-        required: impl Iterator<Item = (Partition, Epoch, &'f Sequences)>,
+        required: impl Iterator<Item = (Epoch, &'f Sequences)>,
         held: &Requirement,
         lacking_max: usize,
     ) {
-        let mut lacking = required.filter(|&(partition, epoch, required)| {
-            !held
-                .get(partition, epoch)
-                .is_some_and(|held| held.includes(required))
+        let mut lacking = required.filter(|&(epoch, required)| {
+            !held.get(epoch).is_some_and(|held| held.includes(required))
         });
         let room = lacking_max - self.lacking.len();
         self.lacking
@@ -126,9 +125,9 @@ impl Floor {
     /// The digest of the floor's epochs that are not in `named`.
     pub(crate) fn digest_without(&self, named: &Requirement) -> EpochsDigest {
         let mut digest = self.digest();
-        for (partition, epoch, _) in named.iter() {
-            if let Some(sequences) = self.batches.get(partition, epoch) {
-                digest.remove((partition, epoch), sequences);
+        for (epoch, _) in named.iter() {
+            if let Some(sequences) = self.batches.get(epoch) {
+                digest.remove(epoch, sequences);
             }
         }
         digest

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use headcount_model::{Epoch, Sequence};
+use headcount_replication::{Epoch, Sequence};
 use headcount_rpc::Status;
 
 /// Lag at which a warning is logged. The alert `HeadcountCounterLagging` has the same threshold.

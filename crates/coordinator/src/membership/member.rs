@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::floor::{Comparison, Floor};
-use headcount_model::Requirement;
+use headcount_replication::Requirement;
 use headcount_rpc::{Coverage, QueryError, Replica, Revision, Status};
 
 /// Timeout for the status of a counter.
@@ -92,7 +92,7 @@ impl Member {
     /// Records an answer if it covers `floor`. `coverage` must name what the counter holds beyond
     /// the floor.
     pub(crate) fn note(&self, coverage: &Coverage, floor: &Floor) {
-        if coverage.has_batches() {
+        if coverage.has_batches {
             *self.known.lock() = Some(KnownIncarnation {
                 floor: floor.number,
                 revision: coverage.revision(),

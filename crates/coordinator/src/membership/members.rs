@@ -19,7 +19,8 @@ use super::lag::{LagChange, LagClock, OwnBatches};
 use super::member::{Member, NoStatus};
 use super::neighbours::Neighbours;
 use super::queue_placement::QueuePlacement;
-use headcount_model::{Growth, Partition, is_senior_replica};
+use headcount_model::{Growth, Partition};
+use headcount_replication::is_senior_replica;
 use headcount_rpc::{QueryError, Replica, Status};
 
 /// Timeout for a counter to report which tenants grow fastest.

@@ -1,5 +1,5 @@
 //! The other nodes, as known from their announcements: which coordinators may still append their
-//! last batch, and which nodes cannot read a version of the batch format.
+//! last batch.
 //!
 //! Invariant: another coordinator is presumed gone only if it stayed silent while this node
 //! received its own announcements for [`SILENCE_MAX`] without a break. The clock is the receive
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use headcount_model::Epoch;
+use headcount_replication::Epoch;
 use headcount_runtime::timers::{TIMERS, Timers};
 
 /// How long a coordinator must be silent, while this node receives announcements, before it is
@@ -23,34 +23,30 @@ pub const SILENCE_MAX: Duration = Timers::USUAL.gone_after;
 /// reception.
 const BREAK_MAX: Duration = Duration::from_secs(10);
 
-/// A node, as described by its last announcement.
+/// How long a coordinator may be silent, and an erasure still waits for it.
+pub(crate) const LIVE_SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// How long this node must have received announcements to know all live coordinators, and how old
+/// its own last announcement may then be.
+const ROLL_CALL: Duration = Duration::from_secs(2);
+const ECHO_AGE_MAX: Duration = Duration::from_secs(3);
+
+/// A coordinator, as described by its last announcement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Neighbour {
     /// Its unique name.
     pub name: String,
-    /// Its release.
-    pub release: String,
     /// Its URL.
     pub url: String,
     /// When its last announcement was received.
     pub seen_at: Instant,
-    /// How it uses batches.
-    pub role: NeighbourRole,
+    /// The epoch under which it appends.
+    pub epoch: Epoch,
     /// The counters that its configuration names.
     pub named: Vec<String>,
-    /// The counters whose queues receive every batch that it appends; `None` if it appends none or
-    /// its release does not report this.
+    /// The counters whose queues receive every batch that it appends; `None` if it does not
+    /// report them.
     pub reaches: Option<Vec<String>>,
-}
-
-/// How a node uses batches.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NeighbourRole {
-    /// A coordinator, which appends under this epoch; `None` if its release does not report the
-    /// epoch.
-    Appends(Option<Epoch>),
-    /// A counter, which reads batch formats up to this version.
-    Reads(u8),
 }
 
 /// Why the last batch of an epoch may still arrive.
@@ -62,13 +58,6 @@ pub(crate) enum MayCome {
     Announced {
         /// URL of that coordinator.
         url: String,
-    },
-    /// A coordinator announces itself without reporting its epoch.
-    EpochUnknown {
-        /// Its name.
-        name: String,
-        /// Its release.
-        release: String,
     },
     /// This node has not received announcements for long enough.
     ListeningTooShort {
@@ -90,11 +79,6 @@ impl fmt::Display for MayCome {
                  coordinator, which knows what it acknowledged; or stop it, and make a new plan \
                  here {secs} s later"
             ),
-            Self::EpochUnknown { name, release } => write!(
-                f,
-                "{name} (release {release}) does not report its epoch and may still append it. \
-                 Upgrade or stop it, and make a new plan {secs} s later"
-            ),
             Self::ListeningTooShort { remaining } => write!(
                 f,
                 "this coordinator has not received announcements for long enough to presume the \
@@ -105,7 +89,7 @@ impl fmt::Display for MayCome {
     }
 }
 
-/// What is known about the other nodes.
+/// What is known about the coordinators.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Neighbours {
     nodes: Vec<Neighbour>,
@@ -115,10 +99,10 @@ pub(crate) struct Neighbours {
 }
 
 impl Neighbours {
-    /// Replaces the list of known nodes. `own` is this coordinator's epoch, which identifies its
-    /// own announcement.
+    /// Replaces the list of known coordinators. `own` is this coordinator's epoch, which
+    /// identifies its own announcement.
     pub(crate) fn note(&mut self, own: Epoch, nodes: Vec<Neighbour>) {
-        let echo = |node: &&Neighbour| node.role == NeighbourRole::Appends(Some(own));
+        let echo = |node: &&Neighbour| node.epoch == own;
         if let Some(seen_at) = nodes.iter().find(echo).map(|node| node.seen_at) {
             let unbroken = |&(_, last): &(Instant, Instant)| seen_at <= last + BREAK_MAX;
             let since = self.listening.filter(unbroken).map(|(since, _)| since);
@@ -149,11 +133,11 @@ impl Neighbours {
     }
 
     /// The coordinators that announced themselves in the last [`SILENCE_MAX`].
-    fn coordinators(&self) -> impl Iterator<Item = &Neighbour> {
+    pub(crate) fn coordinators(&self) -> impl Iterator<Item = &Neighbour> {
         let now = Instant::now();
-        self.nodes.iter().filter(move |node| {
-            matches!(node.role, NeighbourRole::Appends(_)) && node.seen_at + TIMERS.gone_after > now
-        })
+        self.nodes
+            .iter()
+            .filter(move |node| node.seen_at + TIMERS.gone_after > now)
     }
 
     /// Why the last batch of another coordinator's `epoch` may still arrive; `None` if that
@@ -164,27 +148,23 @@ impl Neighbours {
             (now, now)
         });
         let is_alive = |node: &&Neighbour| node.seen_at + TIMERS.gone_after > now;
-        let appends = |of: Option<Epoch>| {
-            let mut alive = self.nodes.iter().filter(is_alive);
-            alive.find(|node| node.role == NeighbourRole::Appends(of))
-        };
-        if let Some(Neighbour { url, .. }) = appends(Some(epoch)) {
+        let mut alive = self.nodes.iter().filter(is_alive);
+        if let Some(Neighbour { url, .. }) = alive.find(|node| node.epoch == epoch) {
             return Some(MayCome::Announced { url: url.clone() });
-        }
-        if let Some(Neighbour { name, release, .. }) = appends(None) {
-            return Some(MayCome::EpochUnknown {
-                name: name.clone(),
-                release: release.clone(),
-            });
         }
         let remaining = (since + TIMERS.gone_after).saturating_duration_since(now);
         (!remaining.is_zero()).then_some(MayCome::ListeningTooShort { remaining })
     }
 
-    /// A node that cannot read a batch of format `version` and would halt at it.
-    pub(crate) fn cannot_read(&self, version: u8) -> Option<&Neighbour> {
-        let mut nodes = self.nodes.iter();
-        nodes.find(|node| matches!(node.role, NeighbourRole::Reads(newest) if newest < version))
+    /// The URLs of the coordinators, other than that of `own`, that announced themselves within
+    /// [`LIVE_SILENCE_MAX`]; `None` if this node may have missed one.
+    pub(crate) fn live_coordinator_urls(&self, own: Epoch) -> Option<BTreeSet<String>> {
+        let (since, now) = self.listening?;
+        let is_live_other =
+            |node: &&Neighbour| node.epoch != own && node.seen_at + LIVE_SILENCE_MAX > now;
+        let live = self.nodes.iter().filter(is_live_other);
+        let knows_all = since + ROLL_CALL <= now && now.elapsed() <= ECHO_AGE_MAX;
+        knows_all.then(|| live.map(|node| node.url.clone()).collect())
     }
 }
 
@@ -195,13 +175,12 @@ mod tests {
     const OWN: Epoch = Epoch(9);
     const OTHER: Epoch = Epoch(1);
 
-    fn node(name: &str, role: NeighbourRole, seen_at: Instant) -> Neighbour {
+    fn node(name: &str, epoch: Epoch, seen_at: Instant) -> Neighbour {
         Neighbour {
             name: name.into(),
-            release: "0.1.0".into(),
             url: format!("http://{name}"),
             seen_at,
-            role,
+            epoch,
             named: Vec::new(),
             reaches: None,
         }
@@ -209,7 +188,7 @@ mod tests {
 
     fn appends(epoch: Epoch, seen_at: Instant) -> Neighbour {
         let name = format!("k{}", epoch.0);
-        node(&name, NeighbourRole::Appends(Some(epoch)), seen_at)
+        node(&name, epoch, seen_at)
     }
 
     /// Seconds since a start time.
@@ -306,34 +285,6 @@ mod tests {
         assert_eq!(neighbours.may_come(OTHER), announced(OTHER));
     }
 
-    #[test]
-    fn a_coordinator_that_does_not_say_its_epoch_may_have_any() {
-        let (clock, mut neighbours) = (clock(), Neighbours::default());
-        let silent = node("old", NeighbourRole::Appends(None), clock.at(100));
-        let others = [silent, appends(OTHER, clock.at(100))];
-        clock.hear(&mut neighbours, 0, 100, &others);
-        let unsaid = MayCome::EpochUnknown {
-            name: "old".into(),
-            release: "0.1.0".into(),
-        };
-        assert_eq!(neighbours.may_come(Epoch(2)), Some(unsaid));
-        assert_eq!(neighbours.may_come(OTHER), announced(OTHER));
-        clock.hear(&mut neighbours, 101, 160, &others);
-        assert_eq!(neighbours.may_come(Epoch(2)), None);
-    }
-
-    #[test]
-    fn a_neighbour_that_cannot_read_a_version_is_found() {
-        let (clock, mut neighbours) = (clock(), Neighbours::default());
-        let new = node("c1", NeighbourRole::Reads(2), clock.at(0));
-        clock.hear(&mut neighbours, 0, 0, std::slice::from_ref(&new));
-        assert_eq!(neighbours.cannot_read(2), None);
-        let old = node("c2", NeighbourRole::Reads(1), clock.at(0));
-        clock.hear(&mut neighbours, 1, 1, &[new, old.clone()]);
-        assert_eq!(neighbours.cannot_read(2), Some(&old));
-        assert_eq!(neighbours.cannot_read(1), None);
-    }
-
     /// A coordinator that announces itself now, and the same one when it is presumed gone.
     fn now_and_gone(node: Neighbour) -> [Neighbour; 2] {
         let now = Instant::now();
@@ -348,15 +299,12 @@ mod tests {
     /// majority of those counters.
     #[test]
     fn the_names_of_a_coordinator_count_until_it_is_gone() {
-        let naming = |name: &str, role, names: &[&str]| Neighbour {
+        let naming = |name: &str, epoch, names: &[&str]| Neighbour {
             named: names.iter().map(ToString::to_string).collect(),
-            ..node(name, role, Instant::now())
+            ..node(name, epoch, Instant::now())
         };
-        let [named, gone] = now_and_gone(naming("k1", NeighbourRole::Appends(None), &["a", "b"]));
-        let others = [
-            naming("k2", NeighbourRole::Appends(Some(OTHER)), &[]),
-            naming("c1", NeighbourRole::Reads(1), &["c"]),
-        ];
+        let [named, gone] = now_and_gone(naming("k1", Epoch(2), &["a", "b"]));
+        let others = [naming("k2", OTHER, &[])];
         let mut neighbours = Neighbours::default();
         neighbours.note(OWN, [&[named], &others[..]].concat());
         let names = BTreeSet::from(["a".to_owned(), "b".to_owned()]);
@@ -369,10 +317,10 @@ mod tests {
     /// declared complete.
     #[test]
     fn a_coordinator_that_passes_a_counter_by_is_found_until_it_is_gone() {
-        let unknown = node("k1", NeighbourRole::Appends(None), Instant::now());
+        let unknown = node("k1", Epoch(2), Instant::now());
         let [reaching, gone] = now_and_gone(Neighbour {
             reaches: Some(vec!["a".to_owned(), "b".to_owned()]),
-            ..node("k2", NeighbourRole::Appends(Some(OTHER)), Instant::now())
+            ..node("k2", OTHER, Instant::now())
         });
         let mut neighbours = Neighbours::default();
         neighbours.note(OWN, vec![unknown.clone(), reaching]);

@@ -9,7 +9,8 @@ use futures_util::future::join_all;
 
 use super::member::Member;
 use super::members::Members;
-use headcount_model::{BatchId, ErasedTenants, PurgeProgress, TenantName};
+use headcount_model::{ErasedTenants, PurgeProgress, TenantName};
+use headcount_replication::BatchId;
 use headcount_rpc::{ColdEpochs, ErasureRequest, QueryError, ReadRequirement, erased_tenants};
 
 /// How long a counter may take to list its erased tenants.

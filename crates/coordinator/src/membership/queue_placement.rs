@@ -38,7 +38,6 @@ pub struct QueuePlacement {
 impl QueuePlacement {
     /// Describes the problems with the policies and members of the queue of `counter` and what the
     /// operator must do; `None` if there is no problem.
-    #[must_use]
     pub fn warning(&self, counter: &str) -> Option<String> {
         let lock = self.spend_lock.as_deref();
         let all = [
@@ -72,7 +71,7 @@ impl QueuePlacement {
         self.online.len() > self.members.len() / 2
     }
 
-    /// The exclusive queue of a holder of release 0.7 has no members, and gets no warning.
+    /// A queue without a majority of its members gets [another warning](Self::lock_stuck_warning).
     fn lock_nodes_warning(&self) -> Option<String> {
         if !self.has_majority() {
             return None;
@@ -255,7 +254,7 @@ mod tests {
             counter.warning("c1").unwrap_or_default()
         };
         assert_eq!(warning(&all, &all, None), "");
-        assert_eq!(warning(&[], &[], None), "", "held by release 0.7");
+        assert_eq!(warning(&[], &[], None), "", "no members are reported");
         let alone = warning(&["r@a"], &["r@a"], Some("expires"));
         assert!(
             alone.starts_with("a policy sets expires for h.spend-lock"),

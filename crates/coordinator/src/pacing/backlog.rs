@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The bytes of posts that may be on their way to the counters: about 5,000 readings or 40,000
-/// items. A spend waits for this backlog, and for the one post that may exceed the window.
+/// The bytes of posts that may be on their way to the counters: about 4,000 readings or 40,000
+/// items. A spend waits for this backlog, and for the one post or part that may exceed the window.
 pub(crate) const WINDOW_BYTES: u64 = 512 << 10;
 
 /// The least distance between two milestones. With several milestones in a window, the window opens

@@ -20,13 +20,14 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::Coordinator;
 use crate::write::batcher::gathered_bytes;
 use backlog::{Backlog, Priority, Progress, WaitKey};
-use headcount_model::{GroupedItems, Sequence, item_count};
+use headcount_model::{GroupedItems, TenantItems, item_count};
+use headcount_replication::Sequence;
 use headcount_runtime::supervisor::{Ended, Task};
 use headcount_telemetry as telemetry;
 use probe::{LastCommits, PROBE_WAIT, probe};
 
-/// Posts up to this size, about 150 readings, have a window of their own. So live traffic, such as
-/// a client's settlements, does not wait for a backfill.
+/// Posts up to this size, at most 128 readings, have a window of their own. So live traffic, such
+/// as a client's settlements, does not wait for a backfill.
 const SMALL_BYTES_MAX: u64 = 16 << 10;
 
 /// The last confirmed sequence of each partition.
@@ -56,6 +57,8 @@ pub(crate) struct Paced<'p> {
     lane: &'p Arc<Lane>,
     bytes: u64,
     pub priority: Priority,
+    /// Lowered for a part of a large post, because all parts together wait no longer than a post.
+    pub wait_max: Duration,
 }
 
 /// A post's bytes in the backlog. Dropping this withdraws a waiting post, or ends its append.
@@ -88,17 +91,23 @@ impl Pacer {
     /// Returns `None` for a single item. Such posts cost the coordinator more than the counters, so
     /// they build no backlog.
     pub(crate) fn paced(&self, items: &GroupedItems) -> Option<Paced<'_>> {
-        if item_count(items) <= 1 {
-            return None;
-        }
-        let bytes = items.iter().map(gathered_bytes).sum::<usize>() as u64 * self.inflation;
+        (item_count(items) > 1).then(|| self.paced_groups(items.iter()))
+    }
+
+    /// Like [`Self::paced`], for any groups.
+    pub(crate) fn paced_groups<'g>(
+        &self,
+        groups: impl Iterator<Item = &'g TenantItems>,
+    ) -> Paced<'_> {
+        let bytes = groups.map(gathered_bytes).sum::<usize>() as u64 * self.inflation;
         let is_small = bytes <= SMALL_BYTES_MAX;
         let lane = if is_small { &self.small } else { &self.large };
-        Some(Paced {
+        Paced {
             lane,
             bytes,
             priority: Priority::Normal,
-        })
+            wait_max: backlog::WAIT_MAX,
+        }
     }
 }
 
@@ -117,10 +126,11 @@ impl Paced<'_> {
             lane,
             bytes,
             priority,
+            wait_max,
         } = self;
         let began = Instant::now();
         let due = began + backlog::slowest_time(bytes);
-        let deadline = began + backlog::wait_max(bytes, timeout);
+        let deadline = began + backlog::wait_max(bytes, timeout).min(wait_max);
         if may_hold {
             let _entry = lane.wait_for_room(bytes, priority, due, deadline).await;
             return append(timeout.saturating_sub(began.elapsed())).await;
@@ -182,9 +192,7 @@ impl Lane {
 
     fn log_end(&self) -> LogEnd {
         let writers = self.parts.iter().map(|part| &part.inner.writer);
-        writers
-            .map(|writer| writer.batchers[0].confirmed())
-            .collect()
+        writers.map(|writer| writer.batcher.confirmed()).collect()
     }
 
     fn note_milestone(self: &Arc<Self>) {

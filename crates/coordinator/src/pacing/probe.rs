@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use super::backlog::Progress;
 use crate::Coordinator;
 use crate::membership::member::Member;
-use headcount_model::{Partition, Requirement, Sequence};
+use headcount_replication::{Requirement, Sequence};
 use headcount_rpc::{CountsQuery, Coverage, QueryError, ReadRequirement, Revision};
 
 /// How long a counter may wait for the batches before it answers.
@@ -39,7 +39,7 @@ pub(super) struct LastCommits {
 impl LastCommits {
     /// Judges one counter by its answer.
     fn progress(&mut self, name: &str, coverage: &Coverage, now: Instant) -> Progress {
-        if coverage.has_batches() {
+        if coverage.has_batches {
             return Progress::Applied;
         }
         // A probe ends with a majority, so a counter's first answer may come much later.
@@ -91,7 +91,7 @@ pub(super) async fn probe(
 
 async fn coverage(part: &Coordinator, member: &Member, sequence: Sequence) -> Option<Coverage> {
     let mut batches = Requirement::default();
-    batches.add(Partition(0), part.inner.writer.epoch, sequence);
+    batches.add(part.inner.writer.epoch, sequence);
     let (reader, nothing) = (&part.inner.reader, CountsQuery(Arc::new([])));
     let ask = async |wait| {
         let requirement = ReadRequirement {

@@ -4,7 +4,6 @@
 //! tombstone). A name reopens only when no partition has the mark, so a stale mark never hides an
 //! acknowledged item.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -24,8 +23,8 @@ use headcount_rpc::ErasureRequest;
 /// How often a reopening checks whether its purge has ended.
 const REOPEN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How often a cluster's coordinator looks for marks that some partition lacks. After finding any,
-/// it also waits for `COMPLETION_PAUSE`, because lagging counters report new marks late.
+/// How often a coordinator looks for marks that some partition lacks. After writing any, it also
+/// waits for `COMPLETION_PAUSE`, because lagging counters report new marks late.
 const COMPLETION_INTERVAL: Duration = Duration::from_secs(1);
 const COMPLETION_PAUSE: Duration = Duration::from_secs(5);
 
@@ -48,6 +47,9 @@ pub enum EraseError {
     /// Only a standalone service can reopen names.
     #[error("a cluster cannot reopen a name, because a counter that was down would erase it again")]
     InCluster,
+    /// The erasure is durable, but another coordinator may not know of it, for this reason.
+    #[error("another coordinator may still acknowledge its items, because {0}")]
+    Untold(String),
     /// The purge failed. The tenant stays erased.
     #[error("the purge failed: {0}")]
     Purge(String),
@@ -97,7 +99,6 @@ impl PartitionedCoordinator {
     /// The tenants that are or may be erased; `None` if no tenant ever was. The caller of
     /// [`write`](Self::write) must reject their items.
     #[inline]
-    #[must_use]
     pub fn erased(&self) -> Option<Arc<ErasedTenants>> {
         self.erased.get()
     }
@@ -114,13 +115,11 @@ impl PartitionedCoordinator {
     /// Whether a tenant is known to be durably erased. After an erasure with an unknown outcome,
     /// the tenant's items are rejected but this returns `false`: a client that saw the tenant as
     /// erased would not retry the erasure.
-    #[must_use]
     pub fn is_erased(&self, tenant: &str) -> bool {
         self.erased.is_certain(tenant)
     }
 
     /// Whether the service is standalone, and can therefore [reopen](Self::reopen) names.
-    #[must_use]
     pub fn is_alone(&self) -> bool {
         self.part(Partition(0)).inner.writer.tells_new
     }
@@ -128,7 +127,6 @@ impl PartitionedCoordinator {
     /// A number that changes with each reopening and each process start. If it stays the same while
     /// the partitions are copied, the copies do not mix a tenant's data from before and after a
     /// reopening, unless one of the copies has the tenant's mark.
-    #[must_use]
     pub fn reopenings(&self) -> u64 {
         let start = self.part(Partition(0)).inner.writer.epoch.0 as u64;
         start.wrapping_add(self.erased.reopenings.load(Ordering::SeqCst))
@@ -144,12 +142,7 @@ impl PartitionedCoordinator {
         if self.is_alone() && self.erased.reopening.lock().contains(tenant) {
             return Err(EraseError::Reopening);
         }
-        let is_full = |erased: Arc<ErasedTenants>| {
-            erased.len() >= ERASED_TENANTS_MAX && !erased.hides(tenant)
-        };
-        if self.erased().is_some_and(is_full) {
-            return Err(EraseError::TooMany);
-        }
+        self.check_room_to_erase(tenant)?;
         let mut pending = PendingMark(&self.erased, Some(tenant));
         let written = self.write_mark(tenant).await;
         match &written {
@@ -160,23 +153,51 @@ impl PartitionedCoordinator {
         Ok(written?)
     }
 
+    pub(super) fn check_room_to_erase(&self, tenant: &TenantName) -> Result<(), EraseError> {
+        let is_full = |erased: Arc<ErasedTenants>| {
+            erased.len() >= ERASED_TENANTS_MAX && !erased.hides(tenant)
+        };
+        if self.erased().is_some_and(is_full) {
+            return Err(EraseError::TooMany);
+        }
+        Ok(())
+    }
+
     async fn write_mark(&self, tenant: &TenantName) -> Result<Receipt, WriteError> {
         let mark = TenantItems::mark(tenant, self.partitioning);
         self.write_at_once(vec![mark].into()).await
     }
 
-    /// Completes partial erasures in an endless loop. In a cluster, a coordinator may die after
-    /// writing a mark to only some partitions, and a partition may be restored at any time.
-    pub async fn keep_completing_erasures(&self) -> Infallible {
+    /// Completes the erasures and the expiry that a crash has interrupted. A failure only warns,
+    /// because a service must start on a full disk.
+    pub async fn complete_deletions(&self) {
+        self.try_marks(&self.missing_marks().await).await;
+        self.complete_expiry().await;
+    }
+
+    /// Completes partial erasures and expiries in an endless loop. A write may reach only some
+    /// partitions, and in a cluster a partition may be restored at any time.
+    pub async fn keep_completing_deletions(&self) -> ! {
+        tokio::select! {
+            biased;
+            never = self.keep_completing_erasures() => never,
+            never = self.keep_completing_expiries() => never,
+        }
+    }
+
+    async fn keep_completing_erasures(&self) -> ! {
+        let mut suspects = ErasedTenants::default();
         loop {
             tokio::time::sleep(COMPLETION_INTERVAL).await;
             if self.erased().is_none() {
                 continue;
             }
-            let missing = self.missing_marks().await;
-            if let Err(error) = self.write_marks(&missing).await {
-                tracing::warn!(%error, "an erasure holds in some partitions only; trying again");
-            }
+            // A mark that is missing in one round only belongs to an erasure in progress. Locking
+            // its tenant would refuse the reopening that may follow.
+            let before = std::mem::replace(&mut suspects, self.missing_marks().await);
+            let mut missing = ErasedTenants::default();
+            missing.extend(suspects.iter().filter(|name| before.hides(name)).cloned());
+            self.try_marks(&missing).await;
             if !missing.is_empty() {
                 tokio::time::sleep(COMPLETION_PAUSE).await;
             }
@@ -185,11 +206,10 @@ impl PartitionedCoordinator {
 
     /// Rewrites the marks that a partition lacks because an erasure or a reopening was interrupted.
     /// Otherwise such a tenant would keep part of its count while its posts are rejected.
-    ///
-    /// # Errors
-    /// If the marks are not acknowledged.
-    pub async fn complete_erasures(&self) -> Result<(), WriteError> {
-        self.write_marks(&self.missing_marks().await).await
+    async fn try_marks(&self, missing: &ErasedTenants) {
+        if let Err(error) = self.write_marks(missing).await {
+            tracing::warn!(%error, "an erasure holds in some partitions only; trying again");
+        }
     }
 
     /// The erased tenants whose mark is missing from all counters of at least one partition.
@@ -234,7 +254,7 @@ impl PartitionedCoordinator {
     /// until the next call.
     ///
     /// # Errors
-    /// Any [`EraseError`] but `TooMany`.
+    /// Any [`EraseError`] but `TooMany` and `Untold`.
     pub async fn reopen(&self, tenant: &TenantName) -> Result<bool, EraseError> {
         if !self.is_alone() {
             return Err(EraseError::InCluster);
@@ -297,16 +317,16 @@ impl PartitionedCoordinator {
     async fn begin_purge(&self, request: &ErasureRequest) -> Result<Vec<CounterPurge>, WriteError> {
         self.check_format(VERSION_DELETIONS)?;
         // Purge even if a full disk rejects a missing mark: the purge may free the space for it.
-        let refused = match self.complete_erasures().await {
+        let refused = match self.write_marks(&self.missing_marks().await).await {
             Err(error @ (WriteError::DiskFull | WriteError::PartlyRejected)) => Err(error),
             completed => Ok(completed?),
         };
         let begun = self.parts.iter().map(async |part| {
             let (writer, members) = (&part.inner.writer, &part.inner.members);
             let limit = writer.options.accept_timeout;
-            let barriers = tokio::time::timeout(limit, writer.append_barriers()).await;
-            let barriers = barriers.unwrap_or(Err(WriteError::TimedOut))?;
-            Ok(members.ask_all(request, barriers).await)
+            let barrier = tokio::time::timeout(limit, writer.append_barrier()).await;
+            let barrier = barrier.unwrap_or(Err(WriteError::TimedOut))?;
+            Ok(members.ask_all(request, vec![barrier]).await)
         });
         let begun: Result<_, _> = join_all(begun).await.into_iter().collect();
         refused.and(begun).map(|replies| self.by_partition(replies))

@@ -8,7 +8,8 @@ use futures_util::future::try_join_all;
 
 use super::PartitionedCoordinator;
 use crate::{AcceptLossError, Aftermath, Coordinator, ReadError};
-use headcount_model::{CounterName, LossId, Partition};
+use headcount_model::Partition;
+use headcount_replication::{CounterName, LossId};
 use headcount_rpc::messages::{Loss, LossPlan};
 
 impl PartitionedCoordinator {
@@ -30,7 +31,7 @@ impl PartitionedCoordinator {
                 loss.partition = partition;
             }
             for not_lost in &mut plan.not_lost {
-                not_lost.id.partition = partition;
+                not_lost.partition = partition;
             }
             Ok::<_, ReadError>(plan)
         });

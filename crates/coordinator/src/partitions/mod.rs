@@ -5,7 +5,9 @@
 //! guarantees. With one partition, every call is delegated to that partition's coordinator.
 
 mod erasure;
+mod erasure_notices;
 mod expiry;
+mod large_post;
 mod losses;
 mod read;
 mod shared_counts;
@@ -14,7 +16,6 @@ mod tests;
 mod write;
 
 pub use erasure::{CounterPurge, EraseError};
-pub use read::Divide;
 
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ use parking_lot::Mutex;
 
 use crate::membership::erased::KnownErased;
 use crate::pacing::Pacer;
+use crate::read::shares::Shares;
 use crate::write::admission::Admission;
 use crate::{AdmissionLimits, Coordinator, CounterInfo, Fatal, LogState};
 use headcount_model::{Partition, Partitioning};
@@ -41,6 +43,7 @@ pub struct PartitionedCoordinator {
     overall: Arc<Mutex<Admission>>,
     /// Coalesces concurrent count reads into shared queries.
     rounds: Arc<Rounds>,
+    pub(crate) shares: Arc<Shares>,
     erased: Arc<KnownErased>,
     /// `None` on a single node.
     pacer: Option<Pacer>,
@@ -82,9 +85,8 @@ impl From<Coordinator> for PartitionedCoordinator {
 
 impl PartitionedCoordinator {
     /// Combines the coordinators of a cluster's partitions, in order. Their epochs must be
-    /// [derived](headcount_model::Epoch::in_partition) from the epoch of one incarnation. Returns
-    /// `None` if `parts.len()` is not a valid number of partitions.
-    #[must_use]
+    /// [derived](headcount_replication::Epoch::in_partition) from the epoch of one incarnation.
+    /// Returns `None` if `parts.len()` is not a valid number of partitions.
     pub fn new(parts: Vec<Coordinator>) -> Option<Self> {
         let partitioning = Partitioning::new(u16::try_from(parts.len()).ok()?)?;
         Some(Self::of(partitioning, parts.into()))
@@ -99,12 +101,12 @@ impl PartitionedCoordinator {
             pacer: Pacer::of(&parts),
             parts,
             rounds: Arc::new(Rounds::new()),
+            shares: Arc::default(),
         }
     }
 
     /// Paces each post as if it were `factor` times as large. The simulator's posts are tiny.
     #[doc(hidden)]
-    #[must_use]
     pub fn with_inflated_posts(mut self, factor: u16) -> Self {
         if let Some(pacer) = &mut self.pacer {
             pacer.inflation = factor.into();
@@ -113,7 +115,6 @@ impl PartitionedCoordinator {
     }
 
     /// How the items of the cluster are partitioned. A token names only these partitions.
-    #[must_use]
     pub fn partitioning(&self) -> Partitioning {
         self.partitioning
     }
@@ -125,12 +126,11 @@ impl PartitionedCoordinator {
     }
 
     /// The coordinator of each partition, in order.
-    #[must_use]
     pub fn parts(&self) -> &[Coordinator] {
         &self.parts
     }
 
-    fn is_partitioned(&self) -> bool {
+    pub(crate) fn is_partitioned(&self) -> bool {
         self.parts.len() > 1
     }
 
@@ -143,31 +143,26 @@ impl PartitionedCoordinator {
     }
 
     /// Whether the startup read of every partition has succeeded.
-    #[must_use]
     pub fn is_started(&self) -> bool {
         self.parts.iter().all(Coordinator::is_started)
     }
 
     /// Whether posts are admitted.
-    #[must_use]
     pub fn is_open(&self) -> bool {
         self.parts.iter().all(Coordinator::is_open)
     }
 
     /// Whether shutdown of this process was requested.
-    #[must_use]
     pub fn is_leaving(&self) -> bool {
         self.parts.iter().any(Coordinator::is_leaving)
     }
 
     /// The unexpected end of a task of this process, if there was one.
-    #[must_use]
     pub fn unasked_end(&self) -> Option<UnaskedEnd> {
         self.parts.iter().find_map(Coordinator::unasked_end)
     }
 
     /// The combined state of the logs: each field has its worst value in any partition.
-    #[must_use]
     pub fn log_state(&self) -> LogState {
         let states = self.parts.iter().map(Coordinator::log_state);
         let worse = |one: LogState, other: LogState| LogState {

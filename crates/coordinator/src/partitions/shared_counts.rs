@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 use super::PartitionedCoordinator;
 use crate::{Consistency, Read, ReadError, ReadOptions};
 use headcount_model::TenantName;
-use headcount_rpc::CountsQuery;
+use headcount_rpc::{Counts, CountsQuery};
 
 /// Maximum wait for the previous round, which may be stuck on a counter that is down.
 const GATHERING_MAX: Duration = Duration::from_millis(5);
@@ -34,7 +34,7 @@ const ROUND_TENANTS_MAX: usize = 256;
 /// limit of waiting queries, and must not use up a coordinator's connections while counters lag.
 const FOLLOWERS_MAX: usize = 512;
 
-type Outcome = Result<Read<Vec<u64>>, ReadError>;
+type Outcome = Result<Read<Counts>, ReadError>;
 
 /// Groups concurrent count reads into rounds.
 pub(super) struct Rounds {
@@ -132,7 +132,7 @@ impl PartitionedCoordinator {
     pub(super) async fn read_counts(&self, query: &CountsQuery, options: &ReadOptions) -> Outcome {
         // A token may require a batch that never arrives, which would stall the whole round. Strong
         // reads count individually against their limit.
-        if options.has_token() || options.consistency == Consistency::Strong {
+        if !options.after.is_empty() || options.consistency == Consistency::Strong {
             return self.read_each(query, options).await;
         }
         let began = Instant::now();
@@ -157,10 +157,9 @@ impl PartitionedCoordinator {
         let mut outcome = self.read_each(&query, options).await;
         for (first, answer) in round.followers.into_iter().rev() {
             let own = outcome.as_mut().map_err(|error| *error).map(|all| Read {
-                value: all.value.split_off(first),
+                value: Counts(all.value.0.split_off(first)),
                 exact: all.exact,
                 missing: all.missing.clone(),
-                voided: false,
             });
             // The follower may have been cancelled.
             let _ = answer.send(own);
@@ -176,12 +175,7 @@ mod tests {
     #[test]
     fn only_so_many_reads_follow_others() {
         let (rounds, tenants) = (Rounds::new(), [TenantName::new("t").expect("valid")]);
-        let options = ReadOptions {
-            consistency: Consistency::Session,
-            after: None,
-            also_after: Vec::new(),
-            timeout: Duration::ZERO,
-        };
+        let options = ReadOptions::new(Consistency::Session, Duration::ZERO);
         // The second pass checks that finished reads release their permits.
         for _ in 0..2 {
             let joined = (0..2 * FOLLOWERS_MAX).map(|_| rounds.join(&tenants, &options));

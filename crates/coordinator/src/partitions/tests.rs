@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
+use super::read;
 use super::write::combined;
-use super::{Divide, read};
 use crate::{Read, ReadError, Receipt, WriteError};
-use headcount_model::{Epoch, Partition, TenantName, TenantRange, Token};
-use headcount_rpc::{CountsQuery, ListQuery};
+use headcount_model::{Partition, TenantName, TenantRange};
+use headcount_replication::{Epoch, Token};
+use headcount_rpc::{Counts, CountsQuery, ListQuery, Listing, Query};
 
 const EPOCH: Epoch = Epoch(0xab00);
 
@@ -59,15 +60,14 @@ fn an_answer_names_the_partitions_that_it_lacks() {
     let query = CountsQuery([TenantName::new("asd").expect("valid")].into());
     let read = |count: u64, exact| {
         Some(Read {
-            value: vec![count],
+            value: Counts(vec![count]),
             exact,
             missing: Vec::new(),
-            voided: false,
         })
     };
-    let answer = |reads: [Option<Read<Vec<u64>>>; 3]| {
+    let answer = |reads: [Option<Read<Counts>>; 3]| {
         let reads = (0..).map(Partition).zip(reads).collect();
-        read::combined(&query, reads).map(|read| (read.value[0], read.exact, read.missing))
+        read::combined(&query, reads).map(|read| (read.value.0[0], read.exact, read.missing))
     };
     let all = answer([read(3, true), read(4, true), read(5, true)]);
     assert_eq!(all, Ok((12, true, vec![])));
@@ -79,12 +79,15 @@ fn an_answer_names_the_partitions_that_it_lacks() {
 }
 
 /// A page of one partition, as its coordinator answers.
-fn page(tenants: &BTreeMap<String, u64>, range: &TenantRange) -> (Vec<(TenantName, u64)>, bool) {
+fn page(tenants: &BTreeMap<String, u64>, range: &TenantRange) -> Listing {
     let follows = |name: &&String| range.after.as_ref().is_none_or(|after| *name > after);
     let all: Vec<_> = tenants.keys().filter(follows).collect();
     let shown = all.iter().take(range.limit);
     let shown = shown.map(|name| (TenantName::new(name).expect("valid"), tenants[*name]));
-    (shown.collect(), all.len() > range.limit)
+    Listing {
+        tenants: shown.collect(),
+        more: all.len() > range.limit,
+    }
 }
 
 proptest! {
@@ -105,7 +108,7 @@ proptest! {
         loop {
             let range = TenantRange { prefix: String::new(), after: after.clone(), limit };
             let pages = partitions.iter().map(|tenants| page(tenants, &range)).collect();
-            let (tenants, more) = ListQuery { range }.sum(pages);
+            let Listing { tenants, more } = ListQuery { range }.sum(pages);
             prop_assert!(tenants.len() <= limit && (!more || !tenants.is_empty()));
             after = tenants.last().map(|(name, _)| name.to_string());
             listed.extend(tenants.into_iter().map(|(name, count)| (name.to_string(), count)));

@@ -11,17 +11,27 @@ use futures_util::future::join_all;
 use super::PartitionedCoordinator;
 use crate::pacing::backlog::Priority;
 use crate::pacing::{Paced, Pacer};
-use crate::write::admission::{Origin, Ticket};
+use crate::write::admission::{Submitter, Ticket};
 use crate::{Receipt, Sender, WriteError};
-use headcount_log::wire::{VERSION_EXTENDED, version_to_agree};
-use headcount_model::{Epoch, GroupedItems, Partition, Token, TokenEntries};
+use headcount_log::wire::version_to_agree;
+use headcount_model::{GroupedItems, Partition, item_count};
+use headcount_replication::{Epoch, Token, TokenEntries};
 use headcount_telemetry as telemetry;
 
+/// A post with at most this many items is never cut into parts, so it is atomic in each partition.
+pub(super) const WHOLE_ITEMS_MAX: usize = 1_000;
+
 /// A post's items in one partition.
-struct AdmittedShare {
-    partition: Partition,
-    items: GroupedItems,
-    ticket: Ticket,
+pub(super) struct AdmittedShare {
+    pub partition: Partition,
+    pub items: GroupedItems,
+    pub ticket: Ticket,
+}
+
+/// Whether the post may wait for the counters before it is appended. Waiting posts must not use up
+/// the limits, or other posts and spends would be rejected.
+pub(super) fn may_hold(admitted: &[AdmittedShare]) -> bool {
+    admitted.iter().all(|share| share.ticket.leaves_half())
 }
 
 impl PartitionedCoordinator {
@@ -34,7 +44,7 @@ impl PartitionedCoordinator {
     /// unknown outcome.
     pub fn write(&self, items: GroupedItems) -> impl Future<Output = Result<Receipt, WriteError>> {
         self.write_within(
-            Origin::Unknown,
+            Submitter::Unknown,
             items,
             self.accept_timeout(),
             self.pacer.as_ref(),
@@ -51,13 +61,13 @@ impl PartitionedCoordinator {
         sender: Sender,
         items: GroupedItems,
     ) -> impl Future<Output = Result<Receipt, WriteError>> {
-        let origin = Origin::Request(sender);
-        self.write_within(origin, items, self.accept_timeout(), self.pacer.as_ref())
+        let submitter = Submitter::Request(sender);
+        self.write_within(submitter, items, self.accept_timeout(), self.pacer.as_ref())
     }
 
     /// Like [`Self::write`], without pacing.
     pub(super) async fn write_at_once(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
-        self.write_within(Origin::Unknown, items, self.accept_timeout(), None)
+        self.write_within(Submitter::Unknown, items, self.accept_timeout(), None)
             .await
     }
 
@@ -65,17 +75,9 @@ impl PartitionedCoordinator {
         self.part(Partition(0)).inner.writer.options.accept_timeout
     }
 
-    /// Like [`Self::write`], but is not paced, and returns only when every partition's append has
-    /// ended.
-    ///
-    /// # Errors
-    /// Any [`WriteError`] but `TimedOut`.
-    pub async fn write_without_timeout(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
-        self.write_turn(None, items).await
-    }
-
-    /// Like [`Self::write_without_timeout`], for a turn of spends. The items count towards the
-    /// share of `sender`, but are not rejected for exceeding it.
+    /// Like [`Self::write`], for a turn of spends: is not paced, and returns only when every
+    /// partition's append has ended. The items count towards the share of `sender`, but are not
+    /// rejected for exceeding it.
     ///
     /// # Errors
     /// Any [`WriteError`] but `TimedOut`.
@@ -84,53 +86,44 @@ impl PartitionedCoordinator {
         sender: Option<Sender>,
         items: GroupedItems,
     ) -> impl Future<Output = Result<Receipt, WriteError>> {
-        let origin = sender.map_or(Origin::Unknown, Origin::Turn);
-        self.write_within(origin, items, Duration::MAX, None)
+        let submitter = sender.map_or(Submitter::Unknown, Submitter::Turn);
+        self.write_within(submitter, items, Duration::MAX, None)
     }
 
     async fn write_within(
         &self,
-        origin: Origin,
-        mut items: GroupedItems,
+        submitter: Submitter,
+        items: GroupedItems,
         timeout: Duration,
         pacer: Option<&Pacer>,
     ) -> Result<Receipt, WriteError> {
         if let Some(version) = version_to_agree(&items) {
-            // Check the older format first, so that ids are not dropped merely because no agreement
-            // is known yet. Agreements only advance.
-            let former = version.min(VERSION_EXTENDED - 1);
-            self.check_format(former).inspect_err(count_rejected)?;
-            if version > former && self.check_format(version).is_err() {
-                // Until all nodes can decode the ids of readings, send only their hashes.
-                items = items.without_ids();
-                let checked = version_to_agree(&items).map(|needed| self.check_format(needed));
-                checked.transpose().inspect_err(count_rejected)?;
-            }
+            self.check_format(version).inspect_err(count_rejected)?;
+        }
+        // Boxed, because these futures would enlarge the future of every post.
+        if item_count(&items) > WHOLE_ITEMS_MAX {
+            return Box::pin(self.write_large(submitter, items, timeout, pacer)).await;
         }
         if let Some(paced) = pacer.and_then(|pacer| pacer.paced(&items)) {
-            // Boxed, because it would enlarge the future of every post.
-            return Box::pin(self.write_paced(origin, items, paced, timeout)).await;
+            let admitted = self.admit(submitter, items).inspect_err(count_rejected)?;
+            return Box::pin(self.append_paced(admitted, paced, timeout)).await;
         }
         if !self.is_partitioned() || items.is_empty() {
             let writer = &self.part(Partition(0)).inner.writer;
-            return writer.write(origin, items, timeout).await;
+            return writer.write(submitter, items, timeout).await;
         }
-        let admitted = self.admit(origin, items).inspect_err(count_rejected)?;
+        let admitted = self.admit(submitter, items).inspect_err(count_rejected)?;
         self.append(admitted, timeout).await
     }
 
-    async fn write_paced(
+    pub(super) async fn append_paced(
         &self,
-        origin: Origin,
-        items: GroupedItems,
+        admitted: Vec<AdmittedShare>,
         mut paced: Paced<'_>,
         timeout: Duration,
     ) -> Result<Receipt, WriteError> {
-        let admitted = self.admit(origin, items).inspect_err(count_rejected)?;
-        let tickets = || admitted.iter().map(|share| &share.ticket);
-        // Waiting posts must not use up the limits, or other posts and spends would be rejected.
-        let may_hold = tickets().all(Ticket::leaves_half);
-        if tickets().any(Ticket::is_of_minor_sender) {
+        let may_hold = may_hold(&admitted);
+        if (admitted.iter()).any(|share| share.ticket.is_of_minor_sender()) {
             paced.priority = Priority::First;
         }
         let append = |timeout| self.append(admitted, timeout);
@@ -139,14 +132,18 @@ impl PartitionedCoordinator {
 
     /// Admits a post in all partitions, or in none. Otherwise, each time a client retried a partly
     /// rejected post, the other partitions would append their items again.
-    fn admit(&self, origin: Origin, items: GroupedItems) -> Result<Vec<AdmittedShare>, WriteError> {
-        let overall = Arc::new(Ticket::new(&self.overall, origin, 0)?);
+    pub(super) fn admit(
+        &self,
+        submitter: Submitter,
+        items: GroupedItems,
+    ) -> Result<Vec<AdmittedShare>, WriteError> {
+        let overall = Arc::new(Ticket::new(&self.overall, submitter, 0)?);
         let shares = match self.partitioning.only() {
             Some(only) => vec![(only, items)],
             None => items.split(self.partitioning),
         };
         let admitted = shares.into_iter().map(|(partition, items)| {
-            let ticket = self.part(partition).inner.writer.admit(origin, &items)?;
+            let ticket = self.part(partition).inner.writer.admit(submitter, &items)?;
             Ok(AdmittedShare {
                 partition,
                 items,
@@ -156,7 +153,7 @@ impl PartitionedCoordinator {
         admitted.collect()
     }
 
-    async fn append(
+    pub(super) async fn append(
         &self,
         admitted: Vec<AdmittedShare>,
         timeout: Duration,
@@ -175,20 +172,6 @@ impl PartitionedCoordinator {
         })
     }
 
-    /// The nodes that must announce the extended batch format before the cluster stores the ids of
-    /// readings, and answers list queries and periods with arbitrary bounds.
-    ///
-    /// The list is empty during the last seconds before the agreement. Returns `None` once the
-    /// format is agreed, and while nothing is known.
-    #[must_use]
-    pub fn awaited_for_lists(&self) -> Option<Vec<String>> {
-        self.parts.iter().find_map(|part| {
-            let agreement = &part.inner.writer.admission.lock().agreement;
-            let is_known = agreement.version > 0 || !agreement.awaited.is_empty();
-            (is_known && agreement.version < VERSION_EXTENDED).then(|| agreement.awaited.clone())
-        })
-    }
-
     /// Checks that all partitions may carry batches of this format, so that whether a post is
     /// rejected does not depend on its ids.
     pub(super) fn check_format(&self, version: u8) -> Result<(), WriteError> {
@@ -198,7 +181,7 @@ impl PartitionedCoordinator {
 }
 
 /// Increments the rejection metric for a post that no partition has recorded there.
-fn count_rejected(error: &WriteError) {
+pub(super) fn count_rejected(error: &WriteError) {
     metrics::counter!(telemetry::POSTS_REJECTED, "reason" => error.reason()).increment(1);
 }
 

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::{CounterReport, Reader};
 use crate::membership::floor::{Comparison, Difference, Floor};
 use crate::membership::member::Member;
-use headcount_model::{EpochsDigest, Requirement};
-use headcount_rpc::{Answer, ColdEpochs, ColdPages, QueryError, ReadRequirement, ReplicaQuery};
+use headcount_replication::{EpochsDigest, Requirement};
+use headcount_rpc::{Answer, ColdEpochs, ColdPages, ListedQuery, QueryError, ReadRequirement};
 
 /// Adds to `named` the cold epochs that an answer of `member` summarized as `digest`. Fetches them
 /// only if the remaining epochs of `known` do not match the digest.
@@ -22,7 +22,7 @@ async fn add_cold_epochs(
 ) -> Result<(), QueryError> {
     let others = known
         .iter()
-        .filter(|&(partition, epoch, _)| named.get(partition, epoch).is_none());
+        .filter(|&(epoch, _)| named.get(epoch).is_none());
     let mut cold: Requirement = others.collect();
     if cold.len() as u64 != digest.epochs() || EpochsDigest::of(&cold) != digest {
         tracing::debug!(
@@ -105,7 +105,7 @@ impl Reader {
 
     /// Like `ask_above`, but without sending the floor. First determines which part of the floor
     /// the counter lacks, then requires only that part from the same incarnation.
-    pub(super) async fn ask_above_long<Q: ReplicaQuery>(
+    pub(super) async fn ask_above_long<Q: ListedQuery>(
         &self,
         member: &Member,
         query: &Q,
@@ -128,7 +128,7 @@ impl Reader {
             let continues = coverage.continues(before.revision);
             // Compare again if the revision is obsolete, or if the counter now has all of a
             // truncated `lacking` set: it may have the rest of the floor too.
-            if !continues || before.lacks_more && coverage.has_batches() {
+            if !continues || before.lacks_more && coverage.has_batches {
                 let mut kept = member.comparison.lock().await;
                 kept.take_if(|kept| kept.found.revision == before.revision);
                 if std::mem::take(&mut is_first) || Instant::now() < deadline {
@@ -136,9 +136,7 @@ impl Reader {
                 }
             }
             if !continues || before.lacks_more {
-                for (_, covers) in &mut coverage.partitions {
-                    *covers = false;
-                }
+                coverage.has_batches = false;
             }
             coverage.covered.union_with(&before.beyond);
             coverage.covered = coverage.covered.beyond(&floor.batches);

@@ -1,44 +1,39 @@
 //! Chooses among the answers of several counters, and combines the chosen answers.
 //!
-//! Invariant: in each partition, the first answer that covers the requirement wins. If some
-//! partition has no such answer, the result is not exact: it has the highest counts among the
-//! counters that have applied the most erasures and voids. A counter that missed a void or an
-//! erasure overcounts, and must not win.
+//! Invariant: the first answer that covers the requirement wins. If there is none, the result is
+//! not exact: it has the highest counts among the counters that have applied the most erasures and
+//! voids. A counter that missed a void or an erasure overcounts, and must not win.
 
-use std::collections::BTreeSet;
-
-use headcount_model::{
-    FoundItems, MeterAnswer, Partition, PartitionCounts, Partitioning, Requirement, TenantName,
-};
-use headcount_rpc::{
-    Answer, ContainsQuery, CountsQuery, ItemsQuery, ListQuery, Listing, MeterQuery, Query, Scanned,
-    UsageQuery,
-};
+use headcount_replication::Requirement;
+use headcount_rpc::{Answer, Query};
 use headcount_runtime::workers::off_workers_if;
 
-/// The answers to a read, in order of arrival.
-pub struct Selection<T> {
-    partitioning: Partitioning,
+/// A worker copies, merges and frees this many rows in about 0.1 ms.
+const MERGED_ROWS_MAX: usize = 1_024;
+
+/// The answers to a read that may be chosen.
+pub(super) struct Selection<T> {
+    /// In order of arrival.
     answers: Vec<Answer<T>>,
-    /// Whether every partition has an answer that covers it.
-    is_covered: bool,
+    /// The index of the first answer that covers the requirement.
+    winner: Option<usize>,
 }
 
 impl<T> Selection<T> {
-    pub(super) fn new(partitioning: Partitioning) -> Self {
+    pub(super) fn new() -> Self {
         Self {
-            partitioning,
             answers: Vec::with_capacity(1),
-            is_covered: false,
+            winner: None,
         }
     }
 
-    /// Adds an answer. Returns whether every partition is covered now.
+    /// Adds an answer. Returns whether the requirement is covered now.
     pub(super) fn add(&mut self, answer: Answer<T>) -> bool {
+        if answer.coverage.has_batches {
+            self.winner.get_or_insert(self.answers.len());
+        }
         self.answers.push(answer);
-        let mut partitions = self.partitioning.all();
-        self.is_covered = partitions.all(|partition| self.winner(partition).is_some());
-        self.is_covered
+        self.is_covered()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -46,232 +41,42 @@ impl<T> Selection<T> {
     }
 
     pub(super) fn is_covered(&self) -> bool {
-        self.is_covered
+        self.winner.is_some()
     }
 
-    /// Everything that the chosen answers cover. Later reads must cover it too.
-    pub(super) fn covered(&self) -> Requirement {
-        let mut covered = Requirement::default();
-        for answer in self.chosen() {
-            covered.union_with(&answer.coverage.covered);
+    /// Everything that the winner covers. Later reads must cover it too.
+    pub(super) fn covered(&self) -> Option<&Requirement> {
+        Some(&self.answers[self.winner?].coverage.covered)
+    }
+
+    /// Combines the chosen answers: the winner, or else those of the counters that have taken back
+    /// the most. `None` if there is no answer.
+    pub(super) fn combine<Q: Query<Value = T>>(mut self, query: &Q) -> Option<T> {
+        if self.answers.len() <= 1 {
+            return self.answers.pop().map(|only| only.value);
         }
-        covered
-    }
-
-    /// The value of the only answer, if it has exactly the partitions of the cluster: the usual
-    /// case, in which nothing has to be compared.
-    fn only(&self) -> Option<&T> {
-        let [answer] = &*self.answers else {
-            return None;
-        };
-        let held = answer.coverage.partitions.iter().map(|(of, _)| *of);
-        held.eq(self.partitioning.all()).then_some(&answer.value)
-    }
-
-    /// The index of the first answer that covers a partition.
-    fn winner(&self, partition: Partition) -> Option<usize> {
-        let covers = |answer: &Answer<T>| answer.coverage.partitions.contains(&(partition, true));
-        self.answers.iter().position(covers)
-    }
-
-    /// The answers chosen for a partition.
-    fn chosen_for(&self, partition: Partition) -> impl Iterator<Item = &Answer<T>> {
-        let answers = match self.winner(partition) {
-            Some(winner) if self.is_covered => &self.answers[winner..=winner],
-            _ => &self.answers,
-        };
-        let most = answers
-            .iter()
-            .map(|answer| answer.coverage.taken_back)
-            .max();
-        answers
-            .iter()
-            .filter(move |answer| Some(answer.coverage.taken_back) == most)
-    }
-
-    /// The answers chosen for any partition, possibly with duplicates.
-    fn chosen(&self) -> impl Iterator<Item = &Answer<T>> {
-        let partitions = self.partitioning.all();
-        partitions.flat_map(|partition| self.chosen_for(partition))
-    }
-
-    /// Sums a count over all partitions. `counts` extracts the per-partition counts from an answer.
-    fn total(&self, counts: impl Fn(&T) -> Option<&PartitionCounts>) -> u64 {
-        let greatest = |partition| {
-            let counts = self.chosen_for(partition).filter_map(|answer| {
-                let mut held = answer.coverage.partitions.iter();
-                let at = held.position(|&(of, _)| of == partition)?;
-                counts(&answer.value)?.get(at).copied()
-            });
-            counts.max().unwrap_or(0)
-        };
-        self.partitioning.all().map(greatest).sum()
-    }
-}
-
-/// A query whose answers can be combined.
-pub trait Combine: Query {
-    /// The answer to a read.
-    type Output;
-
-    /// Whether the query lists tenants, which takes a counter much longer than other queries.
-    const IS_LISTING: bool = false;
-
-    /// Whether an answer may be so large that it should be fetched from only one counter.
-    fn is_large(&self) -> bool {
-        false
-    }
-
-    /// Whether a query that may scan is normally answered at once.
-    fn is_quick(&self) -> bool {
-        false
-    }
-
-    /// Combines the answers of several counters.
-    fn combine(&self, selection: &Selection<Self::Value>) -> Self::Output;
-
-    /// Like [`Self::combine`], but may move a large answer instead of cloning the answer.
-    fn combine_owned(&self, selection: Selection<Self::Value>) -> Self::Output {
-        self.combine(&selection)
-    }
-
-    /// Whether the answers show that the queried id is voided.
-    fn is_voided(&self, _: &Selection<Self::Value>) -> bool {
-        false
-    }
-}
-
-impl Combine for CountsQuery {
-    /// For each requested tenant, its count.
-    type Output = Vec<u64>;
-
-    fn combine(&self, selection: &Selection<Self::Value>) -> Vec<u64> {
-        if let Some(counts) = selection.only() {
-            return counts.iter().map(|counts| counts.iter().sum()).collect();
-        }
-        let count = |tenant| selection.total(|counts| counts.get(tenant));
-        (0..self.0.len()).map(count).collect()
-    }
-}
-
-impl Combine for ContainsQuery {
-    /// Whether the item is counted, as far as the answers show.
-    type Output = bool;
-
-    fn combine(&self, selection: &Selection<Self::Value>) -> bool {
-        selection.chosen().any(|answer| answer.value.counted) && !self.is_voided(selection)
-    }
-
-    fn is_voided(&self, selection: &Selection<Self::Value>) -> bool {
-        selection.chosen().any(|answer| answer.value.voided)
-    }
-}
-
-impl Combine for ItemsQuery {
-    type Output = FoundItems;
-
-    fn combine(&self, selection: &Selection<FoundItems>) -> FoundItems {
-        let answers = selection.chosen().map(|answer| &answer.value);
-        answers.fold(FoundItems::default(), FoundItems::merged)
-    }
-}
-
-impl Combine for UsageQuery {
-    type Output = Scanned;
-
-    /// Picks one answer as a whole: per-bucket maxima might not match any real set of events.
-    fn combine(&self, selection: &Selection<Scanned>) -> Scanned {
-        let sightings = |scanned: &&Scanned| match scanned {
-            Scanned::Usage(each) => each.iter().map(|usage| usage.sightings).sum(),
-            Scanned::TooLarge { sightings, .. } => *sightings,
-        };
-        let answers = selection.chosen().map(|answer| &answer.value);
-        let fullest = answers.max_by_key(sightings).cloned();
-        fullest.unwrap_or_else(|| self.nothing())
-    }
-}
-
-impl Combine for MeterQuery {
-    type Output = MeterAnswer;
-
-    fn is_large(&self) -> bool {
-        self.question.is_large()
-    }
-
-    fn is_quick(&self) -> bool {
-        MeterQuery::is_quick(self)
-    }
-
-    /// Picks the answer with the most ids, not the highest sum: a correction may lower a sum.
-    fn combine(&self, selection: &Selection<MeterAnswer>) -> MeterAnswer {
-        let answers = selection.chosen().map(|answer| &answer.value);
-        let fullest = answers.max_by_key(|metered| (metered.ids, metered.horizon));
-        let horizons = selection.answers.iter().map(|answer| answer.value.horizon);
-        MeterAnswer {
-            horizon: horizons.max().unwrap_or_default(),
-            ..fullest.cloned().unwrap_or_default()
-        }
-    }
-
-    fn combine_owned(&self, mut selection: Selection<MeterAnswer>) -> MeterAnswer {
-        match &mut selection.answers[..] {
-            [only] => std::mem::take(&mut only.value),
-            answers => {
-                let is_long = has_many_names(answers.iter().map(|answer| &answer.value));
-                // The closure also frees the answers.
-                off_workers_if(is_long, move || self.combine(&selection))
+        let each = self.answers.iter();
+        let most = each.map(|answer| answer.coverage.taken_back).max();
+        let (mut chosen, mut others) = (Vec::new(), Vec::new());
+        for (at, Answer { coverage, value }) in self.answers.into_iter().enumerate() {
+            let has_most = Some(coverage.taken_back) == most;
+            if self.winner.map_or(has_most, |winner| at == winner) {
+                chosen.push(value);
+            } else {
+                others.push(value);
             }
         }
+        let is_long = are_long::<Q>(chosen.iter().chain(&others));
+        // The closure also frees the answers.
+        Some(off_workers_if(is_long, move || {
+            query.combine(chosen, &others)
+        }))
     }
 }
 
-/// Whether copying, merging or freeing the names in `answers` takes too long for a worker.
-pub(crate) fn has_many_names<'a>(answers: impl Iterator<Item = &'a MeterAnswer>) -> bool {
-    /// A worker copies and frees this many names in about 0.1 ms.
-    const SHORT_NAMES_MAX: usize = 1_024;
-    let meters = answers.flat_map(|answer| &answer.names);
-    let mut names = meters.flat_map(|(meter, dimensions)| [meter].into_iter().chain(dimensions));
-    names.nth(SHORT_NAMES_MAX).is_some()
-}
-
-fn counts_in<'l>(list: &'l Listing, name: &TenantName) -> Option<&'l PartitionCounts> {
-    let at = list.tenants.binary_search_by(|(of, _)| of.cmp(name));
-    at.ok().map(|at| &list.tenants[at].1)
-}
-
-impl Combine for ListQuery {
-    /// A page of tenants with their counts, and whether more tenants follow.
-    type Output = (Vec<(TenantName, u64)>, bool);
-
-    const IS_LISTING: bool = true;
-
-    fn combine(&self, selection: &Selection<Self::Value>) -> Self::Output {
-        if let Some(list) = selection.only() {
-            let counted = list.tenants.iter();
-            let counted = counted.map(|(name, counts)| (name.clone(), counts.iter().sum()));
-            return (counted.collect(), list.more);
-        }
-        let lists = || selection.chosen().map(|answer| &answer.value);
-        // A truncated list shows nothing about names after its last one.
-        let truncated = lists().filter(|list| list.more);
-        let last_names = truncated.filter_map(|list| list.tenants.last().map(|(name, _)| name));
-        let horizon = last_names.min();
-        let names = lists().flat_map(|list| list.tenants.iter().map(|(name, _)| name));
-        let names: BTreeSet<&TenantName> = names
-            .filter(|&name| horizon.is_none_or(|horizon| name <= horizon))
-            .collect();
-        let has_only_readings = |name: &TenantName| {
-            let mut listed = lists().filter_map(|list| counts_in(list, name));
-            listed.any(|counts| counts.iter().all(|count| *count == 0))
-        };
-        let count = |name: &TenantName| selection.total(|list| counts_in(list, name));
-        let counts = names.into_iter().map(|name| (name.clone(), count(name)));
-        let shown = counts.filter(|(name, count)| *count > 0 || has_only_readings(name));
-        let mut page: Vec<_> = shown.collect();
-        let more = horizon.is_some() || page.len() > self.range.limit;
-        page.truncate(self.range.limit);
-        (page, more)
-    }
+/// Whether merging `values` takes too long for a worker.
+pub(crate) fn are_long<'v, Q: Query>(values: impl Iterator<Item = &'v Q::Value>) -> bool {
+    values.map(Q::rows).sum::<usize>() > MERGED_ROWS_MAX
 }
 
 #[cfg(test)]
@@ -279,29 +84,27 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use headcount_model::{Epoch, ItemHash};
-    use headcount_rpc::{Contains, Coverage, Listing, TenantRange};
+    use headcount_model::{ItemHash, TenantName};
+    use headcount_replication::Epoch;
+    use headcount_rpc::{
+        Contains, ContainsQuery, Counts, CountsQuery, Coverage, ListQuery, Listing, TenantRange,
+    };
 
-    type Counts = Answer<Vec<PartitionCounts>>;
-
-    fn answer(held: &[(u16, bool)], counts: &[&[u64]]) -> Counts {
+    fn answer(has_batches: bool, count: u64) -> Answer<Counts> {
         let mut covered = Requirement::default();
-        for &(partition, _) in held {
-            covered.add(Partition(partition), Epoch(1), counts[0][0] + 1);
-        }
-        let partitions = held.iter().map(|&(p, covers)| (Partition(p), covers));
+        covered.add(Epoch(1), count + 1);
         Answer {
             coverage: Coverage {
-                partitions: partitions.collect(),
+                has_batches,
                 covered,
                 ..Coverage::default()
             },
-            value: counts.iter().map(|counts| (*counts).into()).collect(),
+            value: Counts(vec![count]),
         }
     }
 
-    fn select<T: Clone>(partitioning: Partitioning, answers: &[Answer<T>]) -> Selection<T> {
-        let mut selection = Selection::new(partitioning);
+    fn select<T: Clone>(answers: &[Answer<T>]) -> Selection<T> {
+        let mut selection = Selection::new();
         for answer in answers {
             selection.add(answer.clone());
         }
@@ -309,32 +112,32 @@ mod tests {
     }
 
     /// The count of one tenant, and whether it is covered.
-    fn count(partitioning: Partitioning, answers: &[Counts]) -> (u64, bool) {
-        let selection = select(partitioning, answers);
+    fn count(answers: &[Answer<Counts>]) -> (u64, bool) {
+        let selection = select(answers);
         let query = CountsQuery([TenantName::new("t").expect("valid")].into());
-        let counts = query.combine(&selection);
+        let is_covered = selection.is_covered();
+        let Counts(counts) = selection.combine(&query).unwrap_or(Counts(vec![0]));
         assert_eq!(counts.len(), 1);
-        (counts[0], selection.is_covered())
+        (counts[0], is_covered)
     }
 
     #[test]
     fn the_first_covering_answer_wins_and_else_the_greatest() {
-        let one = Partitioning::SINGLE;
-        let lagging = answer(&[(0, false)], &[&[9]]);
-        let covering = answer(&[(0, true)], &[&[7]]);
-        let later = answer(&[(0, true)], &[&[8]]);
+        let lagging = answer(false, 9);
+        let covering = answer(true, 7);
+        let later = answer(true, 8);
         let all = [lagging.clone(), covering.clone(), later];
-        assert_eq!(count(one, &all), (7, true));
-        assert_eq!(select(one, &all).covered(), covering.coverage.covered);
-        let none = [answer(&[(0, false)], &[&[5]]), lagging];
-        assert_eq!(count(one, &none), (9, false));
-        assert_eq!(count(one, &[]), (0, false));
+        assert_eq!(count(&all), (7, true));
+        assert_eq!(select(&all).covered(), Some(&covering.coverage.covered));
+        let none = [answer(false, 5), lagging];
+        assert_eq!(count(&none), (9, false));
+        assert_eq!(count(&[]), (0, false));
     }
 
     #[test]
     fn deletions_hold_without_a_covering_answer() {
         let after = |erased, voids, count| {
-            let mut answer = answer(&[(0, false)], &[&[count]]);
+            let mut answer = answer(false, count);
             answer.coverage.taken_back.erased = erased;
             answer.coverage.taken_back.voids = voids;
             answer
@@ -345,30 +148,14 @@ mod tests {
             after(0, 2, 7),
             after(1, 0, 0),
         ];
-        assert_eq!(count(Partitioning::SINGLE, &all[..3]), (7, false));
-        assert_eq!(count(Partitioning::SINGLE, &all), (0, false));
-    }
-
-    #[test]
-    fn partitions_add_up_from_different_counters() {
-        let two = Partitioning::new(2).expect("valid");
-        let left = answer(&[(0, true), (1, false)], &[&[3, 100]]);
-        let right = answer(&[(1, true)], &[&[4]]);
-        assert_eq!(count(two, std::slice::from_ref(&left)), (103, false));
-        assert_eq!(count(two, &[left.clone(), right]), (7, true));
-        let ahead = answer(&[(0, false)], &[&[5]]);
-        let greatest = count(two, &[left, ahead]);
-        assert_eq!(
-            greatest,
-            (105, false),
-            "of all answers, until all is covered"
-        );
+        assert_eq!(count(&all[..3]), (7, false));
+        assert_eq!(count(&all), (0, false));
     }
 
     #[test]
     fn an_item_is_counted_if_the_winner_says_so_and_else_if_anybody_does() {
         let says = |counted, covers| Answer {
-            coverage: answer(&[(0, covers)], &[&[1]]).coverage,
+            coverage: answer(covers, 1).coverage,
             value: Contains {
                 counted,
                 voided: false,
@@ -378,7 +165,11 @@ mod tests {
             tenant: TenantName::new("t").expect("valid"),
             hash: ItemHash::of_id("1"),
         };
-        let combined = |answers: &[_]| query.combine(&select(Partitioning::SINGLE, answers));
+        let combined = |answers: &[_]| {
+            select(answers)
+                .combine(&query)
+                .is_some_and(|found| found.counted)
+        };
         assert!(combined(&[says(false, false), says(true, false)]));
         assert!(!combined(&[says(true, false), says(false, true)]));
         assert!(!combined(&[]));
@@ -388,13 +179,13 @@ mod tests {
         Answer {
             coverage: Coverage {
                 barriers: true,
-                partitions: vec![(Partition(0), true)],
+                has_batches: true,
                 ..Coverage::default()
             },
             value: Listing {
                 tenants: names
                     .iter()
-                    .map(|&(name, count)| (TenantName::new(name).expect("valid"), [count].into()))
+                    .map(|&(name, count)| (TenantName::new(name).expect("valid"), count))
                     .collect(),
                 more,
             },
@@ -407,9 +198,9 @@ mod tests {
             after: None,
             limit,
         };
-        let selection = select(Partitioning::SINGLE, answers);
-        let (names, more) = ListQuery { range }.combine(&selection);
-        let names = names.into_iter();
+        let selection = select(answers);
+        let Listing { tenants, more } = selection.combine(&ListQuery { range }).expect("answered");
+        let names = tenants.into_iter();
         let names = names.map(|(name, count)| (name.to_string(), count));
         (names.collect(), more)
     }
@@ -423,7 +214,7 @@ mod tests {
     }
 
     fn not_covering(mut page: Answer<Listing>) -> Answer<Listing> {
-        page.coverage.partitions = vec![(Partition(0), false)];
+        page.coverage.has_batches = false;
         page
     }
 
@@ -444,28 +235,10 @@ mod tests {
         assert_eq!(combined(10, &[one, other]), all);
     }
 
-    /// The first counter has the tenant's items, but only in a partition that the second wins.
-    #[test]
-    fn a_tenant_without_items_in_the_answers_that_count_is_not_listed() {
-        let mut first = page(&[("a", 0)], false);
-        first.value.tenants[0].1.push(5);
-        first.coverage.partitions = vec![(Partition(0), true), (Partition(1), false)];
-        let mut second = page(&[], false);
-        second.coverage.partitions = vec![(Partition(1), true)];
-        let selection = select(Partitioning::new(2).expect("valid"), &[first, second]);
-        let range = TenantRange {
-            prefix: String::new(),
-            after: None,
-            limit: 10,
-        };
-        let page = ListQuery { range }.combine(&selection);
-        assert_eq!(page, (Vec::new(), false));
-    }
-
     #[test]
     fn a_tenant_that_has_only_readings_is_listed() {
         let answers = [page(&[("a", 0)], false), page(&[("b", 1)], false)].map(|mut answer| {
-            answer.coverage.partitions = vec![(Partition(0), false)];
+            answer.coverage.has_batches = false;
             answer
         });
         let range = TenantRange {
@@ -473,7 +246,8 @@ mod tests {
             after: None,
             limit: 10,
         };
-        let (page, _) = ListQuery { range }.combine(&select(Partitioning::SINGLE, &answers));
+        let page = select(&answers).combine(&ListQuery { range });
+        let page = page.expect("answered").tenants;
         assert_eq!(Vec::from_iter(page.iter().map(|listed| listed.1)), [0, 1]);
     }
 
@@ -504,7 +278,7 @@ mod tests {
             prop_assert!(!more || !names.is_empty());
             if let Some(winner) = answers.iter().find(|answer| answer.coverage.is_full()) {
                 let counts = winner.value.tenants.iter();
-                let counts = counts.map(|(name, counts)| (name.to_string(), counts[0]));
+                let counts = counts.map(|(name, count)| (name.to_string(), *count));
                 prop_assert_eq!(names, counts.collect::<Vec<_>>());
                 prop_assert_eq!(more, winner.value.more);
             }
@@ -518,14 +292,14 @@ mod tests {
         ) {
             let answers: Vec<_> = answers
                 .iter()
-                .map(|&(covers, count)| answer(&[(0, covers)], &[&[count]]))
+                .map(|&(covers, count)| answer(covers, count))
                 .collect();
-            let (merged, _) = count(Partitioning::SINGLE, &answers);
-            let covers = |answer: &&Counts| answer.coverage.partitions[0].1;
+            let (merged, _) = count(&answers);
+            let covers = |answer: &&Answer<Counts>| answer.coverage.has_batches;
             match answers.iter().find(covers) {
-                Some(first) => prop_assert_eq!(merged, first.value[0][0]),
+                Some(first) => prop_assert_eq!(merged, first.value.0[0]),
                 None => {
-                    let greatest = answers.iter().map(|answer| answer.value[0][0]).max();
+                    let greatest = answers.iter().map(|answer| answer.value.0[0]).max();
                     prop_assert_eq!(merged, greatest.unwrap_or(0));
                 }
             }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::try_join_all;
 use futures_util::stream::{self, FuturesUnordered};
 use tokio::time::Instant;
 
@@ -20,9 +19,9 @@ use crate::membership::member::Member;
 use crate::membership::members::MemberSet;
 use crate::write::Barrier;
 use crate::{Fatal, WriteError};
-use headcount_model::{LossId, Partition, Requirement};
+use headcount_replication::{LossId, Requirement};
 use headcount_rpc::{
-    Answer, ColdEpochs, CountsQuery, Coverage, QueryError, ReadRequirement, ReplicaQuery,
+    Answer, ColdEpochs, CountsQuery, Coverage, ListedQuery, QueryError, ReadRequirement,
 };
 
 /// Added to the counters' deadline, to give their answers time to arrive.
@@ -51,6 +50,14 @@ pub(crate) struct CounterReport {
     pub loss: Option<LossId>,
 }
 
+impl CounterReport {
+    /// Whether the counter holds everything that reached its queue before the barrier. An
+    /// incomplete counter may have lost acknowledged batches.
+    pub(crate) fn vouches(&self) -> bool {
+        self.barriers && self.complete
+    }
+}
+
 /// Awaits a step of appending barriers, without which no counter can vouch.
 async fn from_log<T>(
     deadline: Instant,
@@ -63,7 +70,7 @@ async fn from_log<T>(
 impl Reader {
     /// Queries a counter. If there is a floor, the answer must also cover the floor and have no
     /// holes, because a missing batch that has a successor was acknowledged.
-    pub(crate) async fn ask<Q: ReplicaQuery>(
+    pub(crate) async fn ask<Q: ListedQuery>(
         &self,
         member: &Member,
         query: &Q,
@@ -98,16 +105,14 @@ impl Reader {
             answer = Box::pin(asked).await?;
             holes = answer.coverage.covered.holes().minus(&floor.batches);
         }
-        for (of, covers) in &mut answer.coverage.partitions {
-            *covers &= !holes.iter().any(|(partition, ..)| partition == *of);
-        }
+        answer.coverage.has_batches &= holes.is_empty();
         Ok(answer)
     }
 
     /// Queries a counter for an answer that also covers the floor, unless its current incarnation
     /// is known to cover it. The answer names the epochs in which the counter holds more than the
     /// floor, and possibly others. The deadline applies to the whole call.
-    async fn ask_above<Q: ReplicaQuery>(
+    async fn ask_above<Q: ListedQuery>(
         &self,
         member: &Member,
         query: &Q,
@@ -144,7 +149,7 @@ impl Reader {
     }
 
     /// The slow path of [`Self::ask_above`], for a counter that is not known to cover the floor.
-    async fn ask_unknown<Q: ReplicaQuery>(
+    async fn ask_unknown<Q: ListedQuery>(
         &self,
         member: &Member,
         query: &Q,
@@ -173,7 +178,7 @@ impl Reader {
         Ok(answer)
     }
 
-    pub(super) async fn ask_once<Q: ReplicaQuery>(
+    pub(super) async fn ask_once<Q: ListedQuery>(
         &self,
         member: &Member,
         query: &Q,
@@ -196,36 +201,33 @@ impl Reader {
         above_floor: bool,
         enough: impl Fn(&[CounterReport]) -> bool,
     ) -> Result<Vec<CounterReport>, ReadError> {
-        let barriers = self.begin_barriers(deadline).await?;
-        self.reports_behind(barriers, members, deadline, above_floor, enough)
+        let barrier = self.begin_barrier(deadline).await?;
+        self.reports_behind(barrier, members, deadline, above_floor, enough)
             .await
     }
 
-    /// Begins to append barriers that get their ids after this call began.
-    pub(crate) async fn begin_barriers(
-        &self,
-        deadline: Instant,
-    ) -> Result<Vec<Barrier>, ReadError> {
+    /// Begins to append a barrier that gets its id after this call began.
+    pub(crate) async fn begin_barrier(&self, deadline: Instant) -> Result<Barrier, ReadError> {
         if !self.writer.admission.lock().log.writable {
             return Err(ReadError::NoMajority);
         }
-        from_log(deadline, self.writer.begin_barriers()).await
+        from_log(deadline, self.writer.begin_barrier()).await
     }
 
-    /// Asks every counter of `members` what it holds once it has applied `barriers`. The queries
-    /// travel while the log confirms the barriers. With `above_floor`, reports may leave out what
+    /// Asks every counter of `members` what it holds once it has applied `barrier`. The queries
+    /// travel while the log confirms the barrier. With `above_floor`, reports may leave out what
     /// the floor has. Collects answers until they are `enough` and a short time longer, or until
     /// the deadline.
     pub(super) async fn reports_behind(
         &self,
-        barriers: Vec<Barrier>,
+        barrier: Barrier,
         members: &MemberSet,
         deadline: Instant,
         above_floor: bool,
         enough: impl Fn(&[CounterReport]) -> bool,
     ) -> Result<Vec<CounterReport>, ReadError> {
         let requirement = ReadRequirement {
-            barriers: barriers.iter().map(|barrier| barrier.id).collect(),
+            barriers: vec![barrier.id],
             wait: deadline.saturating_duration_since(Instant::now()),
             whole_position: true,
             cold: ColdEpochs::Digest,
@@ -233,7 +235,7 @@ impl Reader {
         };
         let ask = |member| self.report_of(member, &requirement, above_floor);
         let mut asked: FuturesUnordered<_> = members.iter().map(ask).collect();
-        let confirmed = try_join_all(barriers.into_iter().map(Barrier::durable));
+        let confirmed = barrier.durable();
         let (mut confirmed, mut early) = (pin!(from_log(deadline, confirmed)), Vec::new());
         loop {
             tokio::select! {
@@ -286,9 +288,8 @@ impl Reader {
         let report = CounterReport {
             name: member.name.clone(),
             barriers: coverage.barriers,
-            // No batch was required, so a partition is not covered only if the counter is
-            // incomplete.
-            complete: coverage.has_batches(),
+            // No batch was required, so only an incomplete counter reports that it lacks some.
+            complete: coverage.has_batches,
             holds: coverage.covered,
             loss: coverage.loss,
         };
@@ -302,7 +303,7 @@ impl Reader {
     ///   carry the floor;
     /// - learn which counters have halted, so that reads without a requirement try them last.
     pub(crate) async fn poll_counters(&self, timeout: Duration) {
-        let (epoch, confirmed) = (self.writer.epoch, self.writer.batchers[0].confirmed());
+        let (epoch, confirmed) = (self.writer.epoch, self.writer.batcher.confirmed());
         (self.members.own_batches.lock()).note(epoch, confirmed, Instant::now());
         let members = self.members.member_set();
         let floor = self.session.floor();
@@ -334,15 +335,14 @@ impl Reader {
     /// Stops the coordinator if a counter holds more batches of this epoch than were submitted to
     /// the log from here.
     pub(super) fn check_for_clone(&self, coverage: &Coverage) {
-        for (partition, batcher) in (0..).zip(&self.writer.batchers) {
-            let own = coverage
-                .covered
-                .get(Partition(partition), self.writer.epoch);
-            // Read after the answer arrived: what a counter holds was submitted before that.
-            let (seen, handed) = (own.map_or(0, |own| own.last()), batcher.submitted());
-            if seen > handed {
-                self.writer.shutdown.fail(Fatal::Cloned { seen, handed });
-            }
+        let own = coverage.covered.get(self.writer.epoch);
+        // Read after the answer arrived: what a counter holds was submitted before that.
+        let (seen, handed) = (
+            own.map_or(0, |own| own.last()),
+            self.writer.batcher.submitted(),
+        );
+        if seen > handed {
+            self.writer.shutdown.fail(Fatal::Cloned { seen, handed });
         }
     }
 }

@@ -50,7 +50,7 @@ impl HedgeBudget {
         // Without a debt, this writes no shared memory.
         let _ = self
             .0
-            .fetch_update(Relaxed, Relaxed, |debt| debt.checked_sub(1));
+            .try_update(Relaxed, Relaxed, |debt| debt.checked_sub(1));
     }
 
     /// Resolves when a read that begins now may hedge. Over budget, that leaves the other counters
@@ -61,7 +61,7 @@ impl HedgeBudget {
         let borrow = |debt| {
             Some(debt + READS_PER_HEDGE).filter(|&debt| debt <= HEDGES_SAVED_MAX * READS_PER_HEDGE)
         };
-        if self.0.fetch_update(Relaxed, Relaxed, borrow).is_err() {
+        if self.0.try_update(Relaxed, Relaxed, borrow).is_err() {
             let half = deadline.saturating_duration_since(began) / 2;
             sleep_until(began + half.min(delay * OVER_BUDGET_FACTOR)).await;
         }
@@ -110,7 +110,7 @@ impl PreferredCounter {
 
 impl Reader {
     /// Queries the preferred counter of `members`, and also the others if it fails, covers too
-    /// little or exceeds the hedging delay. Collects answers until every partition is covered, or
+    /// little or exceeds the hedging delay. Collects answers until one covers the requirement, or
     /// until the deadline.
     ///
     /// # Errors
@@ -128,7 +128,7 @@ impl Reader {
         self.hedges.note_read();
         let end = deadline + ANSWER_GRACE;
         let mut collected = CollectedAnswers {
-            selection: Selection::new(self.writer.partitioning),
+            selection: Selection::new(),
             error: ReadError::NoCounter,
         };
         let Some(first) = self.preferred.first_of(members) else {

@@ -39,7 +39,7 @@ impl Metrics {
     /// The counter of reads with this consistency and exactness.
     pub(crate) fn reads(&self, consistency: Consistency, exact: bool) -> &Counter {
         let of_consistency = match consistency {
-            Consistency::Session => &self.reads[0],
+            Consistency::Session | Consistency::CaughtUp => &self.reads[0],
             Consistency::Strong => &self.reads[1],
             Consistency::Eventual => &self.reads[2],
         };

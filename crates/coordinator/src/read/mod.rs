@@ -1,6 +1,6 @@
 //! The read path. [`Reader::read`] is the only entry point. It determines what the answer must
-//! cover (`requirement.rs`), queries one counter and, if that is not enough, the others
-//! (`hedging.rs`, `fanout.rs`), and combines their answers (`combine.rs`).
+//! cover (`requirement.rs`, `rounds.rs`), queries one counter and, if that is not enough, the
+//! others (`hedging.rs`, `fanout.rs`), and combines their answers (`combine.rs`).
 //!
 //! Invariant: an answer is exact only if it covers everything that its consistency requires. Exact
 //! answers of one coordinator never go backwards.
@@ -11,34 +11,43 @@ mod fanout;
 mod hedging;
 pub(crate) mod metrics;
 mod requirement;
+mod rounds;
 mod scan;
+pub(crate) mod shares;
+mod solitude;
 
-pub use combine::{Combine, Selection};
+use combine::Selection;
 pub(super) use fanout::CounterReport;
 use hedging::{HedgeBudget, ListingTime, PreferredCounter};
 use requirement::SessionRequirement;
+use rounds::Rounds;
+pub use solitude::{Audibility, Hearing};
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use thiserror::Error;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::membership::members::Members;
 use crate::write::Writer;
-use headcount_model::{Horizon, Partition, Token};
-use headcount_rpc::{ReadRequirement, ReplicaQuery};
+use headcount_model::{Horizon, Partition};
+use headcount_replication::Token;
+use headcount_rpc::{ListedQuery, ReadRequirement};
 use hedging::HEDGE_DELAY;
 use metrics::Metrics;
 
 /// What a read must include.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Consistency {
-    /// Everything that this coordinator has acknowledged, or included in an earlier exact answer.
+    /// Everything that any coordinator acknowledged before, and that this coordinator included in
+    /// an earlier exact answer. One complete counter is enough, and the answer may be inexact.
     #[default]
     Session,
-    /// Everything that any coordinator acknowledged before.
+    /// Like `Session`, for a caller that has just passed a barrier itself, as a turn of spends has.
+    CaughtUp,
+    /// Like `Session`, but a majority of the counters must confirm it, or the read fails.
     Strong,
     /// Whatever the counters have now, without waiting.
     Eventual,
@@ -46,10 +55,9 @@ pub enum Consistency {
 
 impl Consistency {
     /// The name used in the API.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::Session => "session",
+            Self::Session | Self::CaughtUp => "session",
             Self::Strong => "strong",
             Self::Eventual => "eventual",
         }
@@ -61,22 +69,35 @@ impl Consistency {
 pub struct ReadOptions {
     /// What the answer must include.
     pub consistency: Consistency,
-    /// A token of a post. The answer must also include the items of that post.
-    pub after: Option<Token>,
-    /// Additional tokens, with the same effect as `after`.
-    pub also_after: Vec<Token>,
+    /// Tokens of posts. The answer must also include the items of those posts.
+    pub after: Vec<Token>,
     /// How long to wait for an answer that meets these requirements.
     pub timeout: Duration,
+    /// Once the caller may have left: how long each further step of a plan may still wait.
+    pub patience: Option<watch::Receiver<Option<Duration>>>,
 }
 
 impl ReadOptions {
-    /// All tokens of the read.
-    pub(crate) fn tokens(&self) -> impl Iterator<Item = &Token> {
-        self.after.iter().chain(&self.also_after)
+    /// The options of a read without tokens.
+    pub const fn new(consistency: Consistency, timeout: Duration) -> Self {
+        Self {
+            consistency,
+            after: Vec::new(),
+            timeout,
+            patience: None,
+        }
     }
 
-    pub(crate) fn has_token(&self) -> bool {
-        self.tokens().next().is_some()
+    /// Resolves when a step that begins now has used up the caller's patience, if that has a limit.
+    pub(crate) async fn patience_ends(&self) {
+        let limit = async {
+            let mut patience = self.patience.clone()?;
+            *patience.wait_for(Option::is_some).await.ok()?
+        };
+        match limit.await {
+            Some(limit) => tokio::time::sleep(limit).await,
+            None => std::future::pending().await,
+        }
     }
 }
 
@@ -90,8 +111,17 @@ pub struct Read<T> {
     /// The partitions that are left out because none of their counters answered in time. Empty if
     /// the answer is exact or there is only one partition.
     pub missing: Vec<Partition>,
-    /// Whether the id of a look-up is voided; `false` for other reads.
-    pub voided: bool,
+}
+
+impl<T> Read<T> {
+    /// The same read with a value that is derived from this one.
+    pub fn map<U>(self, derive: impl FnOnce(T) -> U) -> Read<U> {
+        Read {
+            value: derive(self.value),
+            exact: self.exact,
+            missing: self.missing,
+        }
+    }
 }
 
 /// Why a read has no answer.
@@ -115,6 +145,9 @@ pub enum ReadError {
     /// The limit of concurrent long scans is reached, or a scan timed out.
     #[error("too many scans of usage are running")]
     TooManyScans,
+    /// The read was still queued when its caller's patience ended.
+    #[error("the caller has left")]
+    Abandoned,
     /// The counters that answered run a release that does not know the query.
     #[error("a counter runs an older release, which does not know this kind of read")]
     OlderCounter,
@@ -128,6 +161,7 @@ pub(crate) struct Reader {
     writer: Arc<Writer>,
     members: Arc<Members>,
     pub session: SessionRequirement,
+    pub rounds: Rounds,
     pub metrics: Metrics,
     preferred: PreferredCounter,
     hedges: HedgeBudget,
@@ -148,6 +182,7 @@ impl Reader {
             session: SessionRequirement::new(writer.epoch),
             writer,
             members,
+            rounds: Rounds::default(),
             metrics: Metrics::new(),
             preferred: PreferredCounter::default(),
             hedges: HedgeBudget::default(),
@@ -174,29 +209,39 @@ impl Reader {
         Ok(())
     }
 
-    /// Waits for the startup read, at most until `deadline` or the end of [`STARTUP`]. An eventual
-    /// read waits only if there is no counter to ask.
-    async fn wait_for_start(&self, consistency: Consistency, deadline: Instant) {
+    /// Waits for the startup read, at most until `deadline`.
+    async fn wait_for_start(&self, deadline: Instant) {
         let started = self.started.notified();
-        let has_counter = self.members.member_set().iter().next().is_some();
-        if self.is_started() || consistency == Consistency::Eventual && has_counter {
-            return;
+        if !self.is_started() {
+            // On timeout, the read proceeds with whatever is available.
+            let _ = tokio::time::timeout_at(deadline, started).await;
         }
-        // On timeout, the read proceeds with whatever is available.
-        let _ = tokio::time::timeout_at(deadline.min(self.startup_ends_at), started).await;
     }
 
-    pub(crate) async fn read<Q: Combine + ReplicaQuery>(
+    /// Whether a read waits for the startup read until the end of [`STARTUP`]. An eventual read
+    /// does only if there is no counter to ask, and a strong read waits until its own deadline.
+    fn waits_early(&self, consistency: Consistency) -> bool {
+        match consistency {
+            Consistency::Eventual => self.members.member_set().iter().next().is_none(),
+            Consistency::Session | Consistency::CaughtUp => true,
+            Consistency::Strong => false,
+        }
+    }
+
+    pub(crate) async fn read<Q: ListedQuery>(
         &self,
         query: &Q,
         options: &ReadOptions,
-    ) -> Result<Read<Q::Output>, ReadError> {
+    ) -> Result<Read<Q::Value>, ReadError> {
         let now = Instant::now();
         let mut deadline = now + options.timeout;
         let is_early = now < self.startup_ends_at && !self.is_started();
-        if is_early {
+        if is_early && self.waits_early(options.consistency) {
             // Boxed, so that this rare path does not enlarge the future.
-            Box::pin(self.wait_for_start(options.consistency, deadline)).await;
+            Box::pin(self.wait_for_start(deadline.min(self.startup_ends_at))).await;
+        }
+        if options.consistency == Consistency::Session && !self.rounds.is_current(now) {
+            return Box::pin(self.read_after_round(query, options, deadline)).await;
         }
         let mut requirement = self.requirement(options, deadline).await?;
         if is_early {
@@ -210,22 +255,47 @@ impl Reader {
             .await
     }
 
+    /// A default read beside other coordinators. Without its round, the answer is not exact.
+    async fn read_after_round<Q: ListedQuery>(
+        &self,
+        query: &Q,
+        options: &ReadOptions,
+        deadline: Instant,
+    ) -> Result<Read<Q::Value>, ReadError> {
+        let read = async || {
+            let mut requirement = self.requirement(options, deadline).await?;
+            requirement.wait = deadline - Instant::now();
+            let deadline = deadline.max(Instant::now());
+            (self.read_covering(query, options, &requirement, deadline)).await
+        };
+        let has_passed = self.rounds.pass(deadline).await;
+        let mut answer = read().await?;
+        if answer.exact && !has_passed {
+            // A counter may have become complete while the query waited.
+            if Instant::now() < deadline && self.rounds.pass(deadline).await {
+                return read().await;
+            }
+            answer.exact = false;
+        }
+        Ok(answer)
+    }
+
     /// Asks for an answer that covers `requirement`, and records what the answer shows.
-    async fn read_covering<Q: Combine + ReplicaQuery>(
+    async fn read_covering<Q: ListedQuery>(
         &self,
         query: &Q,
         options: &ReadOptions,
         requirement: &ReadRequirement,
         deadline: Instant,
-    ) -> Result<Read<Q::Output>, ReadError> {
+    ) -> Result<Read<Q::Value>, ReadError> {
         let session = &self.session;
         let floor = match options.consistency {
             Consistency::Eventual => None,
-            Consistency::Session | Consistency::Strong => session.floor(),
+            Consistency::Session | Consistency::CaughtUp | Consistency::Strong => session.floor(),
         };
         // A client's token may require anything, so a read with a token says nothing about whether
         // the session's requirement can be met.
-        let is_session = floor.is_some() && !options.has_token();
+        let is_session = floor.is_some() && options.after.is_empty();
         let members = self.members.member_set();
         let ask = |member| self.ask(member, query, requirement, floor.as_deref(), deadline);
         let timed = Q::IS_LISTING.then(|| (&self.listing_time, Instant::now()));
@@ -249,8 +319,8 @@ impl Reader {
             }
         };
         let exact = floor.is_some() && selection.is_covered();
-        if exact {
-            session.note_shown(&selection.covered());
+        if let Some(covered) = selection.covered().filter(|_| exact) {
+            session.note_shown(covered);
         }
         if is_session {
             session.note_exact(exact);
@@ -258,12 +328,10 @@ impl Reader {
         if !exact && options.consistency == Consistency::Strong {
             return Err(ReadError::NotCovered);
         }
-        let voided = query.is_voided(&selection);
         Ok(Read {
-            value: query.combine_owned(selection),
+            value: selection.combine(query).ok_or(ReadError::NoCounter)?,
             exact,
             missing: Vec::new(),
-            voided,
         })
     }
 }

@@ -12,9 +12,10 @@ use tokio::time::Instant;
 
 use super::{Consistency, CounterReport, ReadError, ReadOptions, Reader};
 use crate::membership::floor::Floor;
+use crate::membership::members::MemberSet;
 use crate::write::Barrier;
 use crate::write::batcher::Batcher;
-use headcount_model::{Epoch, Partition, Requirement};
+use headcount_replication::{Epoch, Requirement, Sequence};
 use headcount_rpc::{ColdEpochs, CountsQuery, ReadRequirement};
 
 impl Reader {
@@ -26,17 +27,18 @@ impl Reader {
     ) -> Result<ReadRequirement, ReadError> {
         let mut batches = match options.consistency {
             Consistency::Eventual => Requirement::default(),
-            Consistency::Session | Consistency::Strong => {
-                self.session.requirement(&self.writer.batchers)
+            Consistency::Session | Consistency::CaughtUp | Consistency::Strong => {
+                self.session.requirement(&self.writer.batcher)
             }
         };
-        for token in options.tokens() {
+        for token in &options.after {
             batches.union_with(&token.requirement());
         }
-        let wait = match (options.consistency, options.has_token()) {
+        let wait = match (options.consistency, !options.after.is_empty()) {
             (Consistency::Strong, _) => {
                 let permit = self.strong_reads.try_acquire();
                 let _permit = permit.map_err(|_| ReadError::TooManyStrong)?;
+                Box::pin(self.wait_for_start(deadline)).await;
                 // Boxed, because it would enlarge the future of every read.
                 let everything = Box::pin(self.everything_acknowledged(deadline)).await?;
                 batches.union_with(&everything);
@@ -59,39 +61,34 @@ impl Reader {
         &self,
         deadline: Instant,
     ) -> Result<Requirement, ReadError> {
-        let barriers = self.begin_barriers(deadline).await?;
+        let barrier = self.begin_barrier(deadline).await?;
         let floor = self.session.floor();
         let reports = self
-            .majority_behind(barriers, deadline, floor.is_some())
+            .majority_behind(barrier, deadline, floor.is_some())
             .await?;
         Ok(maybe_acknowledged(&reports, floor.as_deref()))
     }
 
     /// Makes later session reads cover every batch that any coordinator acknowledged before
-    /// `barriers` were begun.
+    /// `barrier` was begun.
     ///
     /// The session gains only what a single counter has covered. Batches that are spread over
     /// several counters would make all session reads inexact, for as long as the broker is down.
     pub(crate) async fn catch_up(
         &self,
-        barriers: Vec<Barrier>,
+        barrier: Barrier,
         deadline: Instant,
     ) -> Result<(), ReadError> {
         let left = || deadline.saturating_duration_since(Instant::now());
-        let options = ReadOptions {
-            consistency: Consistency::Strong,
-            after: None,
-            also_after: Vec::new(),
-            timeout: left(),
-        };
+        let options = ReadOptions::new(Consistency::Strong, left());
         let nothing = CountsQuery(Arc::new([]));
         let (Some(floor), None) = (self.session.floor(), self.session.uncovered_for()) else {
             return Box::pin(self.read(&nothing, &options)).await.map(drop);
         };
         let mut needed = self.session.shown().minus(&floor.batches);
-        let reports = self.majority_behind(barriers, deadline, true).await?;
+        let reports = self.majority_behind(barrier, deadline, true).await?;
         needed.union_with(&maybe_acknowledged(&reports, Some(&floor)));
-        let mut vouching = reports.iter().filter(|of| of.barriers && of.complete);
+        let mut vouching = reports.iter().filter(|of| of.vouches());
         if let Some(report) = vouching.find(|of| needed.minus(&of.holds).is_empty()) {
             self.session
                 .note_shown(&report.holds.beyond(&floor.batches));
@@ -107,27 +104,25 @@ impl Reader {
         Box::pin(read).await.map(drop)
     }
 
-    /// Collects reports until a majority of the counters is complete and has applied `barriers`.
-    /// An incomplete counter may have lost acknowledged batches, so it does not count towards the
-    /// majority.
+    /// Whether a majority of `members` [vouches](CounterReport::vouches).
+    pub(super) fn is_majority(&self, members: &MemberSet, reports: &[CounterReport]) -> bool {
+        let others = self.members.neighbours.lock().named();
+        let vouching = reports.iter().filter(|report| report.vouches());
+        let vouching = vouching.map(|report| report.name.as_str()).collect();
+        members.has_majority(&vouching, &others) && self.members.includes_senior_replica(&vouching)
+    }
+
+    /// Collects reports until a majority of the counters is complete and has applied `barrier`.
     async fn majority_behind(
         &self,
-        barriers: Vec<Barrier>,
+        barrier: Barrier,
         deadline: Instant,
         above_floor: bool,
     ) -> Result<Vec<CounterReport>, ReadError> {
         let members = self.members.member_set();
-        let others = self.members.neighbours.lock().named();
-        let behind_barrier = |reports: &[CounterReport]| {
-            let vouching = reports
-                .iter()
-                .filter(|report| report.barriers && report.complete);
-            let vouching = vouching.map(|report| report.name.as_str()).collect();
-            members.has_majority(&vouching, &others)
-                && self.members.includes_senior_replica(&vouching)
-        };
+        let behind_barrier = |reports: &[CounterReport]| self.is_majority(&members, reports);
         let reports = self
-            .reports_behind(barriers, &members, deadline, above_floor, behind_barrier)
+            .reports_behind(barrier, &members, deadline, above_floor, behind_barrier)
             .await?;
         if !behind_barrier(&reports) {
             return Err(ReadError::NoMajority);
@@ -166,6 +161,8 @@ struct SessionState {
     held: Requirement,
     /// What was dropped from `shown` and `floor`.
     dropped: Requirement,
+    /// What other coordinators have announced as confirmed, which is never dropped.
+    confirmed: Requirement,
 }
 
 impl SessionRequirement {
@@ -183,17 +180,15 @@ impl SessionRequirement {
     }
 
     /// What a read that begins now must cover in addition to the floor.
-    pub(crate) fn requirement(&self, batchers: &[Batcher]) -> Requirement {
+    pub(crate) fn requirement(&self, batcher: &Batcher) -> Requirement {
         let mut requirement = self.shown();
-        for (partition, batcher) in (0..).zip(batchers) {
-            requirement.add(Partition(partition), self.epoch, batcher.confirmed());
-        }
+        requirement.add(self.epoch, batcher.confirmed());
         requirement
     }
 
     /// What a read that begins now must cover, including the floor.
-    pub(crate) fn requirement_and_floor(&self, batchers: &[Batcher]) -> Requirement {
-        let mut requirement = self.requirement(batchers);
+    pub(crate) fn requirement_and_floor(&self, batcher: &Batcher) -> Requirement {
+        let mut requirement = self.requirement(batcher);
         if let Some(floor) = self.floor() {
             requirement.union_with(&floor.batches);
         }
@@ -205,6 +200,21 @@ impl SessionRequirement {
         if !covered.is_empty() {
             self.state.lock().shown.union_with(covered);
         }
+    }
+
+    /// Records that another coordinator's batches up to `sequence` are confirmed. Later answers
+    /// must cover them, even if every queue has lost them.
+    pub(crate) fn note_confirmed(&self, epoch: Epoch, sequence: Sequence) {
+        let state = &mut *self.state.lock();
+        let known = state.confirmed.get(epoch);
+        if epoch != self.epoch && known.is_none_or(|known| known.last() < sequence) {
+            state.confirmed.add(epoch, sequence);
+            state.shown.add(epoch, sequence);
+        }
+    }
+
+    pub(crate) fn confirmed(&self) -> Requirement {
+        self.state.lock().confirmed.clone()
     }
 
     /// Records what the counters held when an accepted loss plan was made: later answers must cover
@@ -245,7 +255,7 @@ impl SessionRequirement {
         };
         // The epochs of running coordinators advance constantly, and a counter may lag slightly.
         // Their progress alone does not justify a new floor that counters must cover again.
-        let is_known = |(partition, epoch, _)| floor.batches.get(partition, epoch).is_some();
+        let is_known = |(epoch, _)| floor.batches.get(epoch).is_some();
         // Done without the lock, which every read takes: the floor may be large.
         let raised = shown.beyond(&floor.batches);
         let next = if !raised.iter().all(is_known) {
@@ -286,7 +296,7 @@ impl SessionRequirement {
     /// Drops what was never acknowledged from the requirement.
     pub(crate) fn drop_all(&self, never_acknowledged: &Requirement) {
         // This coordinator's batches are acknowledged or still in flight, so they stay required.
-        let is_own = |(_, epoch, _)| epoch == self.epoch;
+        let is_own = |(epoch, _)| epoch == self.epoch;
         let drops_own = never_acknowledged.iter().any(is_own);
         assert!(!drops_own, "own batches must stay in the read requirement");
         let mut state = self.state.lock();

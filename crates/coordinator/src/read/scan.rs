@@ -16,11 +16,11 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::hedging::HEDGE_DELAY;
-use super::{Combine, ReadError, Reader, Selection};
+use super::{ReadError, Reader, Selection};
 use crate::membership::floor::Floor;
 use crate::membership::member::Member;
 use crate::membership::members::MemberSet;
-use headcount_rpc::{CountsQuery, QueryError, ReadRequirement, ReplicaQuery};
+use headcount_rpc::{CountsQuery, ListedQuery, QueryError, ReadRequirement};
 
 /// The interval and the timeout of the liveness check on a scanning counter.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -29,7 +29,7 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(2);
 impl Reader {
     /// Gathers answers to a query that takes long. `deadline` limits the wait for a counter that
     /// covers the requirement, not the work.
-    pub(super) async fn scan<Q: Combine + ReplicaQuery>(
+    pub(super) async fn scan<Q: ListedQuery>(
         &self,
         members: &MemberSet,
         query: &Q,
@@ -77,7 +77,7 @@ impl Reader {
     }
 
     /// Queries the preferred counter, and the others only if it fails or covers too little.
-    async fn ask_preferred<Q: Combine + ReplicaQuery>(
+    async fn ask_preferred<Q: ListedQuery>(
         &self,
         members: &MemberSet,
         query: &Q,

@@ -9,9 +9,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::read::CounterReport;
-use headcount_model::{
+use headcount_model::Partition;
+use headcount_replication::{
     Acceptance, BatchId, COMPLETED_PER_RECORD_MAX, Completes, CounterName, Epoch,
-    LOSSES_PER_RECORD_MAX, LossId, NamedLosses, Partition, Requirement, Sequence, Sequences,
+    LOSSES_PER_RECORD_MAX, LossId, NamedLosses, Requirement, Sequence, Sequences,
 };
 use headcount_rpc::messages::{Loss, LossPlan, NotLost};
 
@@ -49,26 +50,26 @@ pub(crate) fn never_acknowledged(
         return never;
     }
     let held = union_of(reports);
-    for (partition, epoch, missing) in required.minus(&held).iter() {
-        let held = held.get(partition, epoch).cloned().unwrap_or_default();
+    for (epoch, missing) in required.minus(&held).iter() {
+        let held = held.get(epoch).cloned().unwrap_or_default();
         let last = missing.last();
-        let before = dropped.get(partition, epoch).map_or(last, Sequences::last);
+        let before = dropped.get(epoch).map_or(last, Sequences::last);
         // A sequence is in doubt only if the counters hold all its predecessors and no successor.
         let in_doubt = held == Sequences::up_to(last - 1) && before == last;
         if epoch != own && in_doubt && !may_come(epoch) {
-            never.add_all(partition, epoch, missing);
+            never.add_all(epoch, missing);
         }
     }
     never
 }
 
-/// A plan, as shown to an operator.
+/// A plan, as shown to an operator. It names partition 0, until the router fills in the number.
 #[derive(Debug, Default)]
 pub(crate) struct Planned {
     pub plan: LossPlan,
     /// The union of what the answering counters held.
     pub held: Requirement,
-    /// The losses that are the last batch of their epoch.
+    /// The losses that are the last batch of their epoch, unless that was announced as confirmed.
     pub lasts: BTreeSet<BatchId>,
 }
 
@@ -163,10 +164,9 @@ fn missing(
     let mut known = required.clone();
     known.union_with(held);
     let (mut losses, mut lasts, mut not_lost) = (Vec::new(), BTreeSet::new(), Vec::new());
-    for (partition, epoch, sequences) in known.iter() {
-        let held = held.get(partition, epoch).cloned().unwrap_or_default();
+    for (epoch, sequences) in known.iter() {
+        let held = held.get(epoch).cloned().unwrap_or_default();
         let id = BatchId {
-            partition,
             epoch,
             sequence: sequences.last(),
         };
@@ -174,7 +174,12 @@ fn missing(
         if id.sequence > 0 && !held.contains(id.sequence) {
             match may_come(id) {
                 Some(why) => {
-                    not_lost.push(NotLost { id, why });
+                    not_lost.push(NotLost {
+                        partition: Partition(0),
+                        epoch,
+                        sequence: id.sequence,
+                        why,
+                    });
                     lost_up_to -= 1;
                 }
                 None => {
@@ -184,7 +189,7 @@ fn missing(
         }
         let missing = Sequences::up_to(lost_up_to).minus(&held);
         losses.extend(missing.ranges().map(|(first, last)| Loss {
-            partition,
+            partition: Partition(0),
             epoch,
             first,
             last,
@@ -288,16 +293,12 @@ pub(crate) fn aftermath(
     aftermath
 }
 
-/// Builds a partition's loss acceptance records, each with at most [`LOSSES_PER_RECORD_MAX`]
+/// Builds the loss acceptance records, each with at most [`LOSSES_PER_RECORD_MAX`]
 /// sequences. The final records also declare the counters `named` complete, at most
 /// [`COMPLETED_PER_RECORD_MAX`] per record. `named` must be sorted. The result is empty if there is
 /// nothing to record.
-pub(crate) fn records(
-    partition: Partition,
-    losses: &[Loss],
-    named: &[(CounterName, LossId)],
-) -> Vec<Acceptance> {
-    let mut records = records_of_losses(partition, losses);
+pub(crate) fn records(losses: &[Loss], named: &[(CounterName, LossId)]) -> Vec<Acceptance> {
+    let mut records = records_of_losses(losses);
     let mut named = named.chunks(COMPLETED_PER_RECORD_MAX);
     let first = named.next().and_then(|named| completing(named.to_vec()));
     if let Some(completes) = first {
@@ -321,11 +322,11 @@ fn completing(named: Vec<(CounterName, LossId)>) -> Option<Completes> {
     NamedLosses::new(named).map(Completes::Named)
 }
 
-fn records_of_losses(partition: Partition, losses: &[Loss]) -> Vec<Acceptance> {
+fn records_of_losses(losses: &[Loss]) -> Vec<Acceptance> {
     let mut records = Vec::new();
     let mut record = Acceptance::default();
     let mut room = LOSSES_PER_RECORD_MAX;
-    for loss in losses.iter().filter(|loss| loss.partition == partition) {
+    for loss in losses {
         let mut first = loss.first;
         while first <= loss.last {
             let last = loss.last.min(first.saturating_add(room - 1));
@@ -368,7 +369,7 @@ mod tests {
     fn of(epochs: &[(u128, &[Sequence])]) -> Requirement {
         let mut requirement = Requirement::default();
         for &(epoch, sequences) in epochs {
-            requirement.add_all(Partition(0), Epoch(epoch), &set(sequences));
+            requirement.add_all(Epoch(epoch), &set(sequences));
         }
         requirement
     }
@@ -402,7 +403,6 @@ mod tests {
 
     fn id(epoch: u128, sequence: Sequence) -> BatchId {
         BatchId {
-            partition: Partition(0),
             epoch: Epoch(epoch),
             sequence,
         }
@@ -526,7 +526,9 @@ mod tests {
         assert_eq!(planned.plan.missing, expected);
         assert_eq!(planned.lasts, BTreeSet::from([id(2, 3)]));
         let not_lost = NotLost {
-            id: id(1, 5),
+            partition: Partition(0),
+            epoch: Epoch(1),
+            sequence: 5,
             why: "5".into(),
         };
         assert_eq!(planned.plan.not_lost, [not_lost]);
@@ -645,7 +647,7 @@ mod tests {
                 .map(|at| (CounterName::new(&format!("c{at:05}")), LossId(at as u64)))
                 .map(|(name, loss)| (name.expect("a name"), loss))
                 .collect();
-            let records = records(Partition(0), &losses, &named);
+            let records = records( &losses, &named);
             let mut said = Vec::new();
             for record in &records {
                 match &record.completes {
@@ -677,7 +679,7 @@ mod tests {
                 let last = next - 1;
                 losses.push(Loss { partition: Partition(0), epoch: Epoch(1), first, last });
             }
-            let records = records(Partition(0), &losses, named.as_slice());
+            let records = records( &losses, named.as_slice());
             let mut said = Sequences::default();
             let mut total = 0;
             for (at, record) in records.iter().enumerate() {

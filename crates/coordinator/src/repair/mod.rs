@@ -5,6 +5,7 @@
 //! coordinator is closed.
 
 pub(crate) mod losses;
+pub(crate) mod sentinels;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,10 +17,7 @@ use tokio::time::Instant;
 use crate::membership::neighbours::MayCome;
 use crate::write::batcher::Payload;
 use crate::{Coordinator, ReadError, WriteError};
-use headcount_log::wire;
-use headcount_model::{
-    Acceptance, BatchId, CounterName, Epoch, LossId, Requirement, Sequence, Token,
-};
+use headcount_replication::{BatchId, CounterName, Epoch, LossId, Requirement, Sequence, Token};
 use headcount_rpc::messages::{Loss, LossPlan};
 use headcount_runtime::clock::now_ns;
 use headcount_telemetry as telemetry;
@@ -86,17 +84,6 @@ pub enum AcceptLossError {
         /// Why it may still arrive, and what to do.
         why: String,
     },
-    /// Nothing was appended: a counter of an earlier release would halt at the record.
-    #[error(
-        "{name} (release {release}) can't read a loss acceptance that names counters, and would \
-         stop consuming its queue: upgrade it, then make a new plan"
-    )]
-    CannotRead {
-        /// Name of the node.
-        name: String,
-        /// Its release.
-        release: String,
-    },
     /// The records were not appended, or it is unknown whether they were. The same request may be
     /// repeated.
     #[error(transparent)]
@@ -129,8 +116,7 @@ impl Coordinator {
     }
 
     /// How long reads of this session have been inexact; `None` if the last one was exact.
-    #[must_use]
-    pub fn uncovered_for(&self) -> Option<Duration> {
+    pub(crate) fn uncovered_for(&self) -> Option<Duration> {
         self.inner.reader.session.uncovered_for()
     }
 
@@ -166,14 +152,14 @@ impl Coordinator {
     ///
     /// # Errors
     /// If the log did not confirm the barrier in time.
-    pub async fn drop_unheld(&self, timeout: Duration) -> Result<u64, ReadError> {
+    pub(crate) async fn drop_unheld(&self, timeout: Duration) -> Result<u64, ReadError> {
         let inner = &self.inner;
         let members = inner.members.member_set();
         let names = members.names();
         let required = inner
             .reader
             .session
-            .requirement_and_floor(&inner.writer.batchers);
+            .requirement_and_floor(&inner.writer.batcher);
         let reports = self
             .inner
             .reader
@@ -194,11 +180,11 @@ impl Coordinator {
             &dropped,
             may_come,
         );
+        let never = never.minus(&inner.reader.session.confirmed());
         let mut count = 0;
-        for (partition, epoch, sequences) in never.iter() {
+        for (epoch, sequences) in never.iter() {
             count += 1;
             tracing::warn!(
-                %partition,
                 %epoch,
                 sequence = sequences.last(),
                 "dropped a batch from the read requirement: a read included it, it was never \
@@ -223,14 +209,12 @@ impl Coordinator {
         let required = inner
             .reader
             .session
-            .requirement_and_floor(&inner.writer.batchers);
+            .requirement_and_floor(&inner.writer.batcher);
         // Everything confirmed so far is ahead of the barrier in every queue.
-        let confirmed: Vec<Sequence> = inner
-            .writer
-            .batchers
-            .iter()
-            .map(|own| own.confirmed())
-            .collect();
+        let confirmed = inner.writer.batcher.confirmed();
+        let announced = inner.reader.session.confirmed();
+        let is_announced =
+            |id: &BatchId| (announced.get(id.epoch)).is_some_and(|all| all.contains(id.sequence));
         // Two rounds: what one counter receives up to the first barrier, all others must hold at
         // the second.
         let first = self
@@ -246,11 +230,13 @@ impl Coordinator {
         if reports.is_empty() {
             return Err(ReadError::NoCounter);
         }
-        let may_come = |id: BatchId| {
-            let own = confirmed.get(usize::from(id.partition.0)).copied();
-            self.may_come(id, own.unwrap_or_default())
+        let may_come = |id| {
+            Some(
+                self.may_come(id, confirmed)
+                    .filter(|_| !is_announced(&id))?
+                    .to_string(),
+            )
         };
-        let may_come = |id| may_come(id).map(|why| why.to_string());
         let neighbours = inner.members.neighbours.lock().clone();
         let not_publishing_to = |name: &str| neighbours.not_publishing_to(name).map(str::to_owned);
         let known = PlanInput {
@@ -259,7 +245,8 @@ impl Coordinator {
             first: &first,
             reports: &reports,
         };
-        let planned = losses::plan(&known, may_come, not_publishing_to);
+        let mut planned = losses::plan(&known, may_come, not_publishing_to);
+        planned.lasts.retain(|id| !is_announced(id));
         let plan = planned.plan.clone();
         *inner.planned.lock() = planned;
         Ok(plan)
@@ -292,43 +279,24 @@ impl Coordinator {
         let held = self.check_planned(losses, counters)?;
         let counters: BTreeMap<_, _> = counters.iter().cloned().collect();
         let counters: Vec<_> = counters.into_iter().collect();
-        let mut records = Vec::new();
-        for partition in self.inner.writer.partitioning.all() {
-            records.push(losses::records(partition, losses, &counters));
-        }
-        self.check_readers(records.iter().flatten())?;
+        let records = losses::records(losses, &counters);
         self.inner.writer.admission()?.lock().check_open()?;
         if !counters.is_empty() {
             self.inner.reader.session.note_held(&held.closed());
         }
-        let mut sequences = Vec::new();
-        let partitions = self
-            .inner
-            .writer
-            .partitioning
-            .all()
-            .zip(&self.inner.writer.batchers);
-        for ((partition, batcher), records) in partitions.zip(records) {
-            let mut last = None;
-            for record in records {
-                tracing::warn!(
-                    %partition,
-                    ranges = record.losses.len(),
-                    completes = ?record.completes,
-                    "appending loss acceptance record"
-                );
-                let appended = batcher.enqueue(Payload::Acceptance(record), None);
-                let appended =
-                    tokio::time::timeout(self.inner.writer.options.accept_timeout, appended);
-                let appended = appended.await.map_err(|_| WriteError::TimedOut)?;
-                last = Some(appended?.sequence);
-            }
-            sequences.extend(last.map(|last| (partition, last)));
+        let (writer, mut last) = (&self.inner.writer, None);
+        for record in records {
+            tracing::warn!(
+                ranges = record.losses.len(),
+                completes = ?record.completes,
+                "appending loss acceptance record"
+            );
+            let appended = writer.batcher.enqueue(Payload::Acceptance(record), None);
+            let appended = tokio::time::timeout(writer.options.accept_timeout, appended);
+            let appended = appended.await.map_err(|_| WriteError::TimedOut)?;
+            last = Some(appended?.sequence);
         }
-        Ok(Token {
-            epoch: self.inner.writer.epoch,
-            sequences: sequences.into(),
-        })
+        Ok(writer.token(last))
     }
 
     /// Checks a loss acceptance against the last plan and against later announcements. Returns what
@@ -349,7 +317,6 @@ impl Coordinator {
         }
         for loss in losses {
             let last = BatchId {
-                partition: loss.partition,
                 epoch: loss.epoch,
                 sequence: loss.last,
             };
@@ -368,22 +335,6 @@ impl Coordinator {
             }
         }
         Ok(planned.held.clone())
-    }
-
-    /// Checks that all known nodes can read these records.
-    fn check_readers<'r>(
-        &self,
-        records: impl Iterator<Item = &'r Acceptance>,
-    ) -> Result<(), AcceptLossError> {
-        let newest = records.map(|record| wire::version_of(Some(record))).max();
-        let neighbours = self.inner.members.neighbours.lock();
-        match neighbours.cannot_read(newest.unwrap_or_default()) {
-            None => Ok(()),
-            Some(node) => Err(AcceptLossError::CannotRead {
-                name: node.name.clone(),
-                release: node.release.clone(),
-            }),
-        }
     }
 
     /// The state of the counters after a loss acceptance that named `counters`. Waits at most

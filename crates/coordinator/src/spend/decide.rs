@@ -14,7 +14,6 @@ use headcount_rpc::messages::{LimitMeasure, Verdict};
 
 /// The state of a limit just after a decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Standing {
     /// The total.
     pub total: Decimal,
@@ -26,7 +25,6 @@ pub struct Standing {
 
 /// The decision about a spend.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Decision {
     /// What became of the spend.
     pub verdict: Verdict,

@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::backend::Backend;
 use super::decide::{State, scopes_of};
 use super::limit::Spend;
 use super::reads::{self, TotalsRead};
-use super::turn::{Backend, SpendError};
+use super::turn::SpendError;
 use crate::Read;
 use headcount_model::{
     Decimal, ItemHash, LimitMeasure, MeterAnswer, MeterQuestion, Scope, TenantName, TotalsOf,
@@ -26,20 +27,26 @@ const ATTEMPTS_MAX: usize = 7;
 
 type Scopes = BTreeSet<Arc<Scope>>;
 
+/// Where a turn reads, and in the share of which API key.
+pub(super) struct TurnReader<'a, B> {
+    pub(super) backend: &'a B,
+    pub(super) key: Option<&'a str>,
+}
+
 /// What a turn has read.
-pub(super) struct Gathered<E> {
+pub(super) struct Gathered {
     /// How many of the oldest spends the turn decides. The others would need too many pages.
     pub(super) taken: usize,
     pub(super) state: State,
-    pub(super) unreadable: Unreadable<E>,
+    pub(super) unreadable: Unreadable,
 }
 
 /// The totals that could not be read, each with the reason.
-pub(super) struct Unreadable<E>(BTreeMap<Arc<Scope>, SpendError<E>>);
+pub(super) struct Unreadable(BTreeMap<Arc<Scope>, SpendError>);
 
-impl<E: Clone> Unreadable<E> {
+impl Unreadable {
     /// Why `spend` cannot be decided, if one of its limits is among these totals.
-    pub(super) fn error_of(&self, spend: &Spend) -> Option<SpendError<E>> {
+    pub(super) fn error_of(&self, spend: &Spend) -> Option<SpendError> {
         let mut limits = spend.limits.iter();
         limits.find_map(|limit| self.0.get(&limit.scope).cloned())
     }
@@ -69,13 +76,13 @@ struct Answered {
 }
 
 /// Reads what deciding the oldest of `spends` needs.
-pub(super) async fn gather<B: Backend>(
-    backend: &B,
+pub(super) async fn gather(
+    reader: &TurnReader<'_, impl Backend>,
     tenant: &TenantName,
     mut spends: &[&Spend],
-) -> Result<Gathered<B::Error>, SpendError<B::Error>> {
+) -> Result<Gathered, SpendError> {
     let (mut asked, mut paged, mut before) = (scopes_of(spends), Scopes::new(), State::default());
-    if backend.is_partitioned() {
+    if reader.backend.coordinator().is_partitioned() {
         // Only pages have the values, whose union is the count.
         paged.extend(asked.extract_if(.., |scope| scope.is_distinct()));
     }
@@ -84,13 +91,13 @@ pub(super) async fn gather<B: Backend>(
         if !paged.is_empty() {
             let pages = plan_pages(&mut spends, &mut asked, &mut paged);
             // Boxed, so that this rare path does not enlarge the future.
-            (totals, unreadable) = Box::pin(read_pages(backend, tenant, pages)).await;
+            (totals, unreadable) = Box::pin(read_pages(reader, tenant, pages)).await;
         }
         let Answered {
             mut state,
             declined,
             has_later_ids,
-        } = match ask(backend, tenant, spends, &asked).await {
+        } = match ask(reader, tenant, spends, &asked).await {
             // Pages show which spends have the total that cannot be read.
             Err(SpendError::Read(_)) if spends.len() > 1 && !asked.is_empty() => {
                 paged.append(&mut asked);
@@ -136,11 +143,12 @@ fn plan_pages(spends: &mut &[&Spend], asked: &mut Scopes, paged: &mut Scopes) ->
     }
 }
 
-async fn read_exactly<B: Backend>(
-    backend: &B,
+async fn read_exactly(
+    reader: &TurnReader<'_, impl Backend>,
     question: MeterQuestion,
-) -> Result<MeterAnswer, SpendError<B::Error>> {
-    let Read { value, exact, .. } = backend.read(question).await.map_err(SpendError::Read)?;
+) -> Result<MeterAnswer, SpendError> {
+    let read = reader.backend.ask(reader.key, question).await;
+    let Read { value, exact, .. } = read.map_err(SpendError::Read)?;
     let is_complete = value.page.end.is_none() && value.page.too_large.is_none();
     (exact && is_complete)
         .then_some(value)
@@ -148,15 +156,15 @@ async fn read_exactly<B: Backend>(
 }
 
 /// Asks for the totals of `scopes`, and for the ids of `spends`.
-async fn ask<B: Backend>(
-    backend: &B,
+async fn ask(
+    reader: &TurnReader<'_, impl Backend>,
     tenant: &TenantName,
     spends: &[&Spend],
     scopes: &Scopes,
-) -> Result<Answered, SpendError<B::Error>> {
+) -> Result<Answered, SpendError> {
     let ids = spends.iter().map(|spend| spend.hash).collect();
     let asked = TotalsOf::new(tenant.clone(), scopes.iter().cloned().collect(), ids);
-    let answer = read_exactly(backend, MeterQuestion::Totals(Arc::new(asked))).await?;
+    let answer = read_exactly(reader, MeterQuestion::Totals(Arc::new(asked))).await?;
     let mut answered = Answered::default();
     for (at, scope) in scopes.iter().cloned().enumerate() {
         match answer.totals.get(at) {
@@ -167,7 +175,7 @@ async fn ask<B: Backend>(
     let mut omitted = learn_ids(&mut answered.state, spends, &answer);
     // An answer omits ids when it grows too large, but never its first id.
     while !omitted.is_empty() {
-        let answer = read_exactly(backend, MeterQuestion::ById(tenant.clone(), omitted)).await?;
+        let answer = read_exactly(reader, MeterQuestion::ById(tenant.clone(), omitted)).await?;
         omitted = learn_ids(&mut answered.state, spends, &answer);
         answered.has_later_ids = true;
     }
@@ -190,15 +198,15 @@ fn learn_ids(state: &mut State, spends: &[&Spend], answer: &MeterAnswer) -> BTre
     omitted
 }
 
-async fn read_pages<B: Backend>(
-    backend: &B,
+async fn read_pages(
+    reader: &TurnReader<'_, impl Backend>,
     tenant: &TenantName,
     reads: Vec<TotalsRead>,
-) -> (BTreeMap<Arc<Scope>, Decimal>, Unreadable<B::Error>) {
+) -> (BTreeMap<Arc<Scope>, Decimal>, Unreadable) {
     let (mut totals, mut unreadable) = (BTreeMap::new(), Unreadable(BTreeMap::new()));
     for read in reads {
         let found = match read.page(tenant) {
-            Some(asked) => read_exactly(backend, asked.into()).await,
+            Some(asked) => read_exactly(reader, asked.into()).await,
             None => Err(SpendError::Inexact),
         };
         match found {

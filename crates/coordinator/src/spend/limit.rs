@@ -1,4 +1,4 @@
-//! A spend and its limits.
+//! A spend, its limits, and how many spends of a tenant may wait.
 //!
 //! Invariant: a spend's size includes everything that a client can make large.
 
@@ -6,6 +6,12 @@ use std::sync::Arc;
 
 use headcount_model::{Decimal, ItemHash, LimitMeasure, Quarter, Scope, TenantName, Version};
 
+/// The most spends of one tenant that wait for a turn.
+pub(super) const WAITING_MAX: usize = 1_024;
+/// The most memory of these spends, so that one tenant cannot use up the budget of all posts.
+pub(super) const WAITING_BYTES_MAX: usize = 8 << 20;
+/// The most spends of a turn. Each admitted reading is compared with each total of the turn.
+pub(super) const TURN_SPENDS_MAX: usize = 128;
 /// The approximate memory of a spend, a scope or a filter's set, each with its names.
 const PART_BYTES: usize = 512;
 /// The approximate memory of a filter's value, without its text.
@@ -27,7 +33,6 @@ pub struct Limit {
 
 impl Limit {
     /// `max` may be reached.
-    #[must_use]
     pub fn new(scope: Scope, max: Decimal) -> Self {
         let scope = Arc::new(scope);
         Self { scope, max }
@@ -35,7 +40,6 @@ impl Limit {
 
     /// Whether `other` is a balance whose purchases also lower the total of this cap. A balance is
     /// a sum without an end that must not rise above 0.
-    #[must_use]
     pub fn is_lifted_by(&self, other: &Self) -> bool {
         let (cap, balance, zero) = (&self.scope, &other.scope, Decimal::default());
         let is_balance = other.max <= zero && balance.bounds_ms[1] >= Quarter::LAST.start_ms();
@@ -66,7 +70,6 @@ pub struct Spend {
 
 impl Spend {
     /// `version` must have revision 0. A limit in which it does not count never refuses it.
-    #[must_use]
     pub fn new(tenant: TenantName, id: String, version: Version, limits: Vec<Limit>) -> Self {
         let hash = ItemHash::of_id(&id);
         Self {
@@ -81,13 +84,11 @@ impl Spend {
 
     /// Sets whether the id is stored as text, which is the default, or only as a hash. Spends that
     /// share a turn may differ in this, because they may come from different coordinators.
-    #[must_use]
     pub fn keeping_id(self, keeps_id: bool) -> Self {
         Self { keeps_id, ..self }
     }
 
     /// The tenant.
-    #[must_use]
     pub fn tenant(&self) -> &TenantName {
         &self.tenant
     }

@@ -1,7 +1,7 @@
 //! What a turn needs in a cluster: the lock, and everything that other coordinators acknowledged.
 //!
-//! Invariant: a turn's tenure is fixed before its barrier. If the broker confirms that tenure after
-//! the append, every later holder's barrier follows the append.
+//! Invariant: a turn's tenure is fixed before its barrier, and the turn appends only readings whose
+//! pledge the broker has confirmed in that tenure. So every later holder sees those readings.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::rounds::Rounds;
 use super::turn::SpendError;
-use crate::{PartitionedCoordinator, ReadError};
+use crate::{PartitionedCoordinator, ReadError, Receipt, WriteError};
+use headcount_model::{GroupedItems, TenantName};
+use headcount_rpc::SpendForwarder;
 
 /// How long a turn's barrier may take to reach a majority of the counters.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,13 +36,21 @@ pub struct Holder {
 /// The lock that allows one coordinator of a cluster to decide spends. A *tenure* is a time in
 /// which a process holds the lock without interruption. A process numbers its tenures.
 pub trait Lock: Send + Sync {
+    /// Sets where the lock appends the pledges of former holders, before a tenure begins.
+    fn append_through(&self, coordinator: PartitionedCoordinator);
+
+    /// Replaces the readings that the turn of `tenant` may append, if `tenure` is current. The
+    /// change binds later holders once [`Self::confirm`] has returned that tenure.
+    fn pledge(&self, tenure: u64, tenant: &TenantName, readings: Option<GroupedItems>);
+
     /// Tries to take the lock until it has a holder.
     fn request(&self);
 
     /// The current tenure, if this process believes that it holds the lock.
     fn tenure(&self) -> Option<u64>;
 
-    /// The current tenure, if it was confirmed so recently that a successor is unlikely.
+    /// The current tenure, if it was confirmed so recently that a successor is unlikely, and if
+    /// any successor would honour its pledges.
     fn recent_tenure(&self) -> Option<u64> {
         None
     }
@@ -75,6 +85,7 @@ pub trait Lock: Send + Sync {
 /// The lock, with the barriers that the turns of all tenants share.
 pub(super) struct Cluster {
     pub(super) lock: Arc<dyn Lock>,
+    pub(super) forwarder: Arc<dyn SpendForwarder>,
     coordinator: PartitionedCoordinator,
     barriers: Rounds<Result<(), ReadError>>,
     /// The tenure whose latest barriers have all failed, and when the first of them began.
@@ -84,16 +95,22 @@ pub(super) struct Cluster {
     last_barrier_at: Mutex<Instant>,
 }
 
-/// The tenure in which a turn began. The turn counts as running until this is dropped.
-pub(super) struct Tenure<'c> {
+/// A turn, with the tenure in which it began. The turn counts as running until this is dropped.
+pub(super) struct LockedTurn<'c> {
     cluster: &'c Cluster,
     number: u64,
 }
 
 impl Cluster {
-    pub(super) fn new(coordinator: PartitionedCoordinator, lock: Arc<dyn Lock>) -> Self {
+    pub(super) fn new(
+        coordinator: PartitionedCoordinator,
+        lock: Arc<dyn Lock>,
+        forwarder: Arc<dyn SpendForwarder>,
+    ) -> Self {
+        lock.append_through(coordinator.clone());
         Self {
             lock,
+            forwarder,
             coordinator,
             barriers: Rounds::new(),
             failing: Mutex::default(),
@@ -103,7 +120,7 @@ impl Cluster {
     }
 
     /// Afterwards, session reads include all that any coordinator acknowledged before the call.
-    pub(super) async fn begin_turn<E>(&self) -> Result<Tenure<'_>, SpendError<E>> {
+    pub(super) async fn begin_turn(&self) -> Result<LockedTurn<'_>, SpendError> {
         let number = self.lock.tenure().ok_or_else(SpendError::not_holder)?;
         if let Err(error) = self
             .barriers
@@ -114,7 +131,7 @@ impl Cluster {
             return Err(obstacle.map_or(SpendError::Barrier(error), SpendError::NoHolder));
         }
         self.running_turns.send_modify(|turns| *turns += 1);
-        Ok(Tenure {
+        Ok(LockedTurn {
             cluster: self,
             number,
         })
@@ -157,7 +174,7 @@ impl Cluster {
         let mut failing = self.failing.lock();
         failing.take_if(|(earlier, _)| *earlier != tenure);
         let (_, since) = failing.get_or_insert((tenure, began));
-        // A successor would not see the append of a running turn.
+        // A running turn would have to answer 503.
         if since.elapsed() >= FAILING_MAX && *self.running_turns.borrow() == 0 {
             self.lock.resign();
         }
@@ -170,32 +187,57 @@ impl Cluster {
         let parts = self.coordinator.parts();
         let begun = parts
             .iter()
-            .map(|part| part.inner.reader.begin_barriers(deadline));
+            .map(|part| part.inner.reader.begin_barrier(deadline));
         let each = parts.iter().zip(try_join_all(begun).await?);
-        let reported = each.map(|(part, barriers)| part.inner.reader.catch_up(barriers, deadline));
+        let reported = each.map(|(part, barrier)| part.inner.reader.catch_up(barrier, deadline));
         try_join_all(reported).await?;
         Ok(())
     }
 }
 
-impl Tenure<'_> {
-    /// Whether the tenure lasted until a moment ago. Only the confirmation after the append
-    /// protects a 200, so a turn saves the broker's commit before the append when it can.
-    pub(super) async fn is_recent(&self) -> bool {
-        let Self { cluster, number } = *self;
-        cluster.lock.recent_tenure() == Some(number) || cluster.is_confirmed(number).await
-    }
-
-    /// Whether the tenure outlasted the turn's append, which must have ended. The next barrier may
-    /// begin during this confirmation.
-    pub(super) async fn outlasted_append(self) -> bool {
+impl LockedTurn<'_> {
+    /// Appends the turn's readings so that every later holder sees them. The inner result is the
+    /// append's.
+    pub(super) async fn append<F: Future<Output = Result<Receipt, WriteError>>>(
+        self,
+        write: impl FnOnce(GroupedItems) -> F,
+        tenant: &TenantName,
+        readings: GroupedItems,
+    ) -> Result<Result<Receipt, WriteError>, SpendError> {
         let Self { cluster, number } = self;
+        let is_recent = async || {
+            cluster.lock.recent_tenure() == Some(number) || cluster.is_confirmed(number).await
+        };
+        if cluster.lock.tenure() != Some(number) || readings.is_empty() && !is_recent().await {
+            return Err(SpendError::not_holder());
+        }
+        if readings.is_empty() {
+            return Ok(write(readings).await);
+        }
+        cluster.lock.pledge(number, tenant, Some(readings.clone()));
+        if !cluster.is_confirmed(number).await {
+            // The pledge may have reached a successor.
+            return Err(SpendError::LockLost);
+        }
+        let written = write(readings).await;
+        if written == Err(WriteError::LogEnded) {
+            // The batch can still land, so the pledge stays.
+            return Ok(written);
+        }
+        cluster.lock.pledge(number, tenant, None);
+        // The next barrier may begin during a confirmation.
         drop(self);
-        cluster.is_confirmed(number).await
+        let is_final = match written {
+            // A successor of release 0.10 ignores pledges, and sees only appends that have ended.
+            Ok(_) => is_recent().await,
+            // Until the withdrawal is confirmed, a successor may store what was rejected here.
+            Err(_) => cluster.is_confirmed(number).await,
+        };
+        is_final.then_some(written).ok_or(SpendError::LockLost)
     }
 }
 
-impl Drop for Tenure<'_> {
+impl Drop for LockedTurn<'_> {
     fn drop(&mut self) {
         self.cluster.running_turns.send_modify(|turns| *turns -= 1);
     }

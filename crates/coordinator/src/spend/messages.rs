@@ -5,13 +5,13 @@
 use super::decide::{Decision, Standing};
 use super::limit::{Limit, Spend};
 use super::turn::Decided;
-use headcount_model::{Scope, Token};
+use headcount_model::Scope;
+use headcount_replication::Token;
 use headcount_rpc::messages::{ForwardedLimit, ForwardedSpend, SpendDecision};
 
 impl Spend {
     /// The message that forwards this spend for the API key with the name `key`.
-    #[must_use]
-    pub fn to_message(&self, key: Option<String>) -> ForwardedSpend {
+    pub(crate) fn to_message(&self, key: Option<String>) -> ForwardedSpend {
         let limit = |Limit { scope, max }: &Limit| ForwardedLimit {
             meter: scope.meter.clone(),
             measure: scope.measure.clone(),
@@ -43,7 +43,6 @@ impl From<ForwardedSpend> for Spend {
 
 impl Decided {
     /// The message that answers a forwarded spend.
-    #[must_use]
     pub fn to_message(&self) -> SpendDecision {
         let limits = self.decision.limits.iter();
         SpendDecision {
@@ -54,8 +53,7 @@ impl Decided {
     }
 
     /// Returns `None` if `answer` cannot be a decision about `spend`.
-    #[must_use]
-    pub fn from_message(spend: &ForwardedSpend, answer: &SpendDecision) -> Option<Self> {
+    pub(super) fn from_message(spend: &ForwardedSpend, answer: &SpendDecision) -> Option<Self> {
         let token = Token::decode(&answer.token).ok()?;
         let limits = spend.limits.iter().zip(&answer.limits);
         let limits = limits.map(|(limit, &(total, exceeded))| Standing {

@@ -8,6 +8,7 @@
 //! and totals, lets `decide` go through them in order, and appends the admitted readings. In a
 //! cluster, turns need the `lock`, and `routing` brings spends to its holder.
 
+mod backend;
 mod decide;
 mod gather;
 mod limit;
@@ -22,11 +23,11 @@ mod routing;
 pub(crate) mod tests;
 mod turn;
 
+pub use backend::{Backend, Spender};
 pub use decide::{Decision, Standing};
 pub use headcount_model::{LimitMeasure, Mismatch, Scope};
 pub use headcount_rpc::messages::Verdict;
 pub use limit::{Limit, Spend};
 pub use lock::{Holder, Lock};
 pub use queues::Spends;
-pub use routing::Forwarded;
-pub use turn::{Backend, Decided, SpendError};
+pub use turn::{Decided, SpendError};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::queues::{TURN_SPENDS_MAX, WAITING_BYTES_MAX, WAITING_MAX};
+use super::limit::{TURN_SPENDS_MAX, WAITING_BYTES_MAX, WAITING_MAX};
 use crate::WriteError;
 use headcount_model::TenantName;
 

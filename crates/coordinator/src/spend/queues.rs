@@ -16,51 +16,51 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::backend::{Backend, Spender};
 use super::decide::Decision;
-use super::gather::{Gathered, gather};
-use super::limit::Spend;
+use super::gather::{Gathered, TurnReader, gather};
+use super::limit::{Spend, TURN_SPENDS_MAX, WAITING_BYTES_MAX, WAITING_MAX};
 use super::lock::{Cluster, Holder, Lock};
 use super::outbound::Outbound;
-use super::turn::{self, Backend, Decided, SpendError};
-use crate::write::admission::{Origin, Ticket};
+use super::turn::{self, Decided, SpendError};
+use crate::write::admission::{Submitter, Ticket};
 use crate::{PartitionedCoordinator, Sender, WriteError};
-use headcount_model::{TenantName, Token};
+use headcount_model::TenantName;
+use headcount_replication::Token;
+use headcount_rpc::SpendForwarder;
 
-/// The most spends of one tenant that wait for a turn.
-pub(super) const WAITING_MAX: usize = 1_024;
-/// The most memory of these spends, so that one tenant cannot use up the budget of all posts.
-pub(super) const WAITING_BYTES_MAX: usize = 8 << 20;
-/// The most spends of a turn. Each admitted reading is compared with each total of the turn.
-pub(super) const TURN_SPENDS_MAX: usize = 128;
 /// How long a shutdown waits for the last turns, and how often it looks.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_INTERVAL: Duration = Duration::from_millis(10);
 
-pub(super) type Outcome<B> = Result<Decided, SpendError<<B as Backend>::Error>>;
+pub(super) type Outcome = Result<Decided, SpendError>;
 
-struct Waiting<B: Backend> {
+struct Waiting {
     spend: Spend,
     bytes: usize,
-    backend: B,
+    spender: Spender,
     /// Counts the spend as a waiting post, until the turn's append takes over.
     ticket: Option<Ticket>,
-    done: oneshot::Sender<Outcome<B>>,
+    done: oneshot::Sender<Outcome>,
 }
 
-/// Decides the spends of all tenants. The default is for a single node, and needs no lock.
-pub struct Spends<B: Backend> {
-    queues: Mutex<HashMap<TenantName, VecDeque<Waiting<B>>>>,
+/// Decides the spends of all tenants.
+pub struct Spends<B = PartitionedCoordinator> {
+    pub(super) backend: B,
+    queues: Mutex<HashMap<TenantName, VecDeque<Waiting>>>,
     /// Set when a log ends during an append. That batch may appear at the next start of the
     /// process.
     has_log_ended: AtomicBool,
     is_closed: AtomicBool,
-    cluster: Option<Cluster>,
+    pub(super) cluster: Option<Cluster>,
     pub(super) outbound: Outbound,
 }
 
-impl<B: Backend> Default for Spends<B> {
-    fn default() -> Self {
+impl<B: Backend> Spends<B> {
+    /// Decides the spends of a single node, which needs no lock.
+    pub fn new(backend: B) -> Self {
         Self {
+            backend,
             queues: Mutex::default(),
             has_log_ended: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
@@ -68,15 +68,13 @@ impl<B: Backend> Default for Spends<B> {
             outbound: Outbound::default(),
         }
     }
-}
 
-impl<B: Backend> Spends<B> {
-    /// Decides spends only while this process holds `lock`.
-    #[must_use]
-    pub fn in_cluster(coordinator: PartitionedCoordinator, lock: Arc<dyn Lock>) -> Self {
+    /// Decides spends only while this process holds `lock`, and otherwise sends them to the holder.
+    pub fn in_cluster(backend: B, lock: Arc<dyn Lock>, forwarder: Arc<dyn SpendForwarder>) -> Self {
+        let coordinator = backend.coordinator().clone();
         Self {
-            cluster: Some(Cluster::new(coordinator, lock)),
-            ..Self::default()
+            cluster: Some(Cluster::new(coordinator, lock, forwarder)),
+            ..Self::new(backend)
         }
     }
 
@@ -85,13 +83,11 @@ impl<B: Backend> Spends<B> {
     }
 
     /// The coordinator that decides the cluster's spends, as far as this process knows.
-    #[must_use]
     pub fn holder(&self) -> Option<Holder> {
         self.lock()?.holder()
     }
 
     /// Why the cluster's spends cannot be decided, as far as this process knows.
-    #[must_use]
     pub fn outage(&self) -> Option<String> {
         self.lock()?.outage()
     }
@@ -117,34 +113,27 @@ impl<B: Backend> Spends<B> {
     ///
     /// # Errors
     /// [`SpendError`]. After [`WriteError::TimedOut`], the reading may still be admitted.
-    pub async fn spend(
-        self: &Arc<Self>,
-        coordinator: &PartitionedCoordinator,
-        backend: B,
-        spend: Spend,
-    ) -> Outcome<B> {
-        self.spend_since(Instant::now(), coordinator, backend, spend)
-            .await
+    pub async fn spend(self: &Arc<Self>, spender: Spender, spend: Spend) -> Outcome {
+        self.spend_since(Instant::now(), spender, spend).await
     }
 
     pub(super) async fn spend_since(
         self: &Arc<Self>,
         began: Instant,
-        coordinator: &PartitionedCoordinator,
-        backend: B,
+        spender: Spender,
         spend: Spend,
-    ) -> Outcome<B> {
+    ) -> Outcome {
         if self.is_closed() {
             return Err(SpendError::not_holder());
         }
         let bytes = spend.bytes();
-        let (ticket, timeout) =
-            admit(coordinator, backend.sender(), &spend, bytes).map_err(SpendError::Write)?;
+        let (ticket, timeout) = admit(self.backend.coordinator(), spender.sender, &spend, bytes)
+            .map_err(SpendError::Write)?;
         let (done, decided) = oneshot::channel();
         self.enqueue(Waiting {
             spend,
             bytes,
-            backend,
+            spender,
             ticket: Some(ticket),
             done,
         })
@@ -155,7 +144,7 @@ impl<B: Backend> Spends<B> {
         }
     }
 
-    fn enqueue(self: &Arc<Self>, waiting: Waiting<B>) -> Result<(), WriteError> {
+    fn enqueue(self: &Arc<Self>, waiting: Waiting) -> Result<(), WriteError> {
         match self.queues.lock().entry(waiting.spend.tenant.clone()) {
             Entry::Occupied(queue) if is_full(queue.get()) => {
                 return Err(WriteError::Overloaded);
@@ -184,8 +173,8 @@ impl<B: Backend> Spends<B> {
 
     /// Moves spends whose callers still wait to `oldest`. If there are none, removes the queue and
     /// returns `false`.
-    fn refill(&self, tenant: &TenantName, oldest: &mut Vec<Waiting<B>>) -> bool {
-        let is_awaited = |waiting: &Waiting<B>| !waiting.done.is_closed();
+    fn refill(&self, tenant: &TenantName, oldest: &mut Vec<Waiting>) -> bool {
+        let is_awaited = |waiting: &Waiting| !waiting.done.is_closed();
         oldest.retain(is_awaited);
         let mut queues = self.queues.lock();
         if let Some(queue) = queues.get_mut(tenant) {
@@ -199,7 +188,7 @@ impl<B: Backend> Spends<B> {
     }
 
     /// Answers at least one of the `oldest` spends, and returns the others.
-    async fn take_turn(&self, tenant: &TenantName, mut oldest: Vec<Waiting<B>>) -> Vec<Waiting<B>> {
+    async fn take_turn(&self, tenant: &TenantName, mut oldest: Vec<Waiting>) -> Vec<Waiting> {
         let mut later = oldest.split_off(turn::fitting(&spends_of(&oldest)));
         match self.decide(tenant, &mut oldest, &mut later).await {
             Ok((decisions, token)) => {
@@ -223,9 +212,9 @@ impl<B: Backend> Spends<B> {
     async fn decide(
         &self,
         tenant: &TenantName,
-        turn: &mut Vec<Waiting<B>>,
-        later: &mut Vec<Waiting<B>>,
-    ) -> Result<(Vec<Decision>, Token), SpendError<B::Error>> {
+        turn: &mut Vec<Waiting>,
+        later: &mut Vec<Waiting>,
+    ) -> Result<(Vec<Decision>, Token), SpendError> {
         if self.has_log_ended.load(Ordering::Acquire) {
             return Err(SpendError::Write(WriteError::Closed));
         }
@@ -234,11 +223,15 @@ impl<B: Backend> Spends<B> {
             Some(cluster) => Some(cluster.begin_turn().boxed().await?),
             None => None,
         };
+        let reader = TurnReader {
+            backend: &self.backend,
+            key: turn[0].spender.key.as_deref(),
+        };
         let Gathered {
             taken,
             state,
             unreadable,
-        } = gather(&turn[0].backend, tenant, &spends_of(turn)).await?;
+        } = gather(&reader, tenant, &spends_of(turn)).await?;
         later.splice(..0, turn.drain(taken..));
         for at in (0..turn.len()).rev() {
             match unreadable.error_of(&turn[at].spend) {
@@ -248,26 +241,19 @@ impl<B: Backend> Spends<B> {
             }
         }
         let (decisions, items) = turn::decide(state, &spends_of(turn));
-        if let Some(tenure) = &tenure
-            && !tenure.is_recent().await
-        {
-            return Err(SpendError::not_holder());
-        }
         for waiting in &mut *turn {
             waiting.ticket = None;
         }
-        let appends = !items.is_empty();
-        let written = turn[0].backend.write(items).await;
+        let sender = turn[0].spender.sender;
+        let write = |items| self.backend.coordinator().write_turn(sender, items);
+        let written = match tenure {
+            Some(tenure) => tenure.append(write, tenant, items).boxed().await?,
+            None => write(items).await,
+        };
         if written == Err(WriteError::LogEnded) {
             self.has_log_ended.store(true, Ordering::Release);
         }
         let token = written.map_err(SpendError::Write)?.token;
-        if let Some(tenure) = tenure
-            && appends
-            && !tenure.outlasted_append().await
-        {
-            return Err(SpendError::LockLost);
-        }
         Ok((decisions, token))
     }
 
@@ -288,16 +274,16 @@ pub(super) fn admit(
     // Each partition has a share of the limits on waiting posts.
     let part = &parts[usize::from(spend.hash.0[0]) % parts.len()];
     let writer = &part.inner.writer;
-    let origin = sender.map_or(Origin::Unknown, Origin::Request);
-    let ticket = Ticket::new(writer.admission()?, origin, bytes)?;
+    let submitter = sender.map_or(Submitter::Unknown, Submitter::Request);
+    let ticket = Ticket::new(writer.admission()?, submitter, bytes)?;
     Ok((ticket, writer.options.accept_timeout))
 }
 
-fn is_full<B: Backend>(queue: &VecDeque<Waiting<B>>) -> bool {
+fn is_full(queue: &VecDeque<Waiting>) -> bool {
     let bytes: usize = queue.iter().map(|waiting| waiting.bytes).sum();
     queue.len() >= WAITING_MAX || bytes >= WAITING_BYTES_MAX
 }
 
-fn spends_of<B: Backend>(waiting: &[Waiting<B>]) -> Vec<&Spend> {
+fn spends_of(waiting: &[Waiting]) -> Vec<&Spend> {
     waiting.iter().map(|waiting| &waiting.spend).collect()
 }

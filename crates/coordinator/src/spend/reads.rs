@@ -90,6 +90,7 @@ impl TotalsRead {
                 LimitMeasure::Distinct(name) => Some(DistinctOf {
                     name,
                     members_max: DISTINCT_PAIRS_MAX,
+                    is_whole: false,
                 }),
                 LimitMeasure::Sum | LimitMeasure::Count => None,
             },
@@ -121,8 +122,8 @@ impl TotalsRead {
             if !is_grouped {
                 return Some(buckets);
             }
-            let at = groups.binary_search_by_key(&Some(value), |(key, _)| key.first());
-            Some(&groups[at.ok()?].1)
+            let at = groups.binary_search_by(|key| key.cmp(value));
+            Some(groups.cells(at.ok()?))
         };
         self.scopes.into_iter().map(move |(value, scope)| {
             let total = cells(&value).and_then(|cells| aggregate.value(cells));

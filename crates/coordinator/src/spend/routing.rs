@@ -8,12 +8,15 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use super::backend::{Backend, Spender};
 use super::limit::Spend;
-use super::lock::{Holder, Lock};
+use super::lock::{Cluster, Holder, Lock};
 use super::queues::{Outcome, Spends, admit};
-use super::turn::{Backend, Decided, SpendError};
-use crate::{PartitionedCoordinator, WriteError};
-use headcount_model::Token;
+use super::turn::{Decided, SpendError};
+use crate::{PartitionedCoordinator, ReadError, WriteError};
+use headcount_replication::Token;
+use headcount_rpc::ForwardError;
+use headcount_rpc::messages::{ForwardedSpend, SpendAnswer};
 
 /// How long a spend waits for a holder that takes it.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,51 +27,47 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 const ANSWER_GRACE: Duration = Duration::from_secs(1);
 
 /// What became of an attempt to forward a spend.
-#[derive(Debug)]
-pub enum Forwarded<E> {
+enum Forwarded {
     /// The outcome for the client.
-    Answered(Result<Decided, SpendError<E>>),
+    Answered(Outcome),
     /// The receiver has certainly not taken the spend, for this reason.
     Declined(String),
 }
 
 impl<B: Backend> Spends<B> {
-    /// Decides a client's spend here, or calls `forward` if another coordinator holds the lock.
+    /// Decides a client's spend here, or forwards it if another coordinator holds the lock.
     /// Takes the lock if it is free.
     ///
     /// # Errors
     /// [`SpendError`].
-    pub async fn route<F: Future<Output = Forwarded<B::Error>>>(
-        self: &Arc<Self>,
-        coordinator: &PartitionedCoordinator,
-        backend: B,
-        spend: Spend,
-        forward: impl Fn(Holder, &Spend) -> F,
-    ) -> Outcome<B> {
-        let began = Instant::now();
-        if let Some(lock) = self.lock().filter(|lock| lock.tenure().is_none()) {
+    pub async fn route(self: &Arc<Self>, spender: Spender, spend: Spend) -> Outcome {
+        let (began, coordinator) = (Instant::now(), self.backend.coordinator());
+        if let Some(cluster) = &self.cluster
+            && cluster.lock.tenure().is_none()
+        {
             let bytes = spend.bytes();
             let place = self.outbound.enter(spend.tenant(), bytes);
             let place = place.map_err(SpendError::Write)?;
             let (_ticket, timeout) =
-                admit(coordinator, backend.sender(), &spend, bytes).map_err(SpendError::Write)?;
+                admit(coordinator, spender.sender, &spend, bytes).map_err(SpendError::Write)?;
             let Ok(_in_flight) = timeout_at(began + timeout, place.in_flight.acquire()).await
             else {
                 return Err(SpendError::Write(WriteError::Overloaded));
             };
+            let message = spend.to_message(spender.key.clone());
             // Boxed, because it would enlarge the future of a spend that is decided here.
-            let search = Box::pin(self.search(lock, began + timeout, |to| forward(to, &spend)));
+            let search = Box::pin(self.search(cluster, &message, began + timeout));
             if let Some(decided) = search.await? {
-                lock.report(None);
+                cluster.lock.report(None);
                 add_to_session(coordinator, &decided.token);
                 return Ok(decided);
             }
         }
-        self.spend_since(began, coordinator, backend, spend).await
+        self.spend_since(began, spender, spend).await
     }
 
     /// Shows a failure to forward as an [outage](Self::outage), and returns its description.
-    pub fn report_unreachable(&self, holder: &Holder, cause: &str) -> String {
+    fn report_unreachable(&self, holder: &Holder, cause: &str) -> String {
         let why = format!(
             "forwarding to {} failed: {cause}. Check that the holder runs, and that the \
              coordinators reach each other at their advertise-url",
@@ -82,20 +81,46 @@ impl<B: Backend> Spends<B> {
         why
     }
 
-    /// Returns the holder's decision, or `None` once this process holds the lock.
-    async fn search<F: Future<Output = Forwarded<B::Error>>>(
+    /// Sends a spend to `holder`.
+    async fn forward(
         &self,
-        lock: &dyn Lock,
+        cluster: &Cluster,
+        holder: &Holder,
+        spend: &ForwardedSpend,
+    ) -> Forwarded {
+        let unknown = |cause: &str| SpendError::Unreachable(self.report_unreachable(holder, cause));
+        let answer = cluster.forwarder.forward(&holder.url, spend).await;
+        Forwarded::Answered(match answer {
+            Ok(SpendAnswer::Decided(answer)) => Decided::from_message(spend, &answer)
+                .ok_or_else(|| unknown("the response does not match the request")),
+            Ok(SpendAnswer::Erased) => Err(SpendError::Erased),
+            Ok(SpendAnswer::Expired(horizon)) => {
+                Err(SpendError::Read(ReadError::Expired(horizon).into()))
+            }
+            Ok(SpendAnswer::Failed { kind, detail }) => Err(SpendError::Relayed { kind, detail }),
+            Ok(SpendAnswer::NotHolder) => {
+                return Forwarded::Declined("that coordinator does not hold the lock".to_owned());
+            }
+            Err(ForwardError::NotTaken(why)) => return Forwarded::Declined(why),
+            Err(ForwardError::Unknown(why)) => Err(unknown(&why)),
+        })
+    }
+
+    /// Returns the holder's decision, or `None` once this process holds the lock.
+    async fn search(
+        &self,
+        cluster: &Cluster,
+        spend: &ForwardedSpend,
         deadline: Instant,
-        forward: impl Fn(Holder) -> F,
-    ) -> Result<Option<Decided>, SpendError<B::Error>> {
+    ) -> Result<Option<Decided>, SpendError> {
+        let lock = &*cluster.lock;
         let (search_until, mut pause) = (deadline.min(Instant::now() + SEARCH_TIMEOUT), PAUSE_MIN);
         while let (holder, None) = (lock.holder(), lock.tenure()) {
             let mut declined = None;
             if let Some(holder) = holder {
                 let forwarded = tokio::select! {
                     biased;
-                    forwarded = forward(holder.clone()) => forwarded,
+                    forwarded = self.forward(cluster, &holder, spend) => forwarded,
                     () = until_replaced(lock, &holder) => return Err(SpendError::LockLost),
                     () = sleep_until(deadline + ANSWER_GRACE) => {
                         self.report_unreachable(&holder, "no answer");

@@ -12,18 +12,20 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use tokio::time::sleep;
 
-use super::queues::WAITING_MAX;
+use super::limit::WAITING_MAX;
+use super::lock::Cluster;
 use super::*;
+use crate::plan::PlanError;
 use crate::{
-    AdmissionLimits, Coordinator, CoordinatorOptions, PartitionedCoordinator, Read, Receipt,
-    WriteError,
+    AdmissionLimits, Coordinator, CoordinatorOptions, PartitionedCoordinator, Read, WriteError,
 };
 use headcount_log::{AppendError, Log};
 use headcount_model::{
-    Aggregate, BarrierEpochs, Batch, Decimal, Entropy, Epoch, GroupedItems, ItemHash, Labels,
-    MeterAnswer, MeterPageQuery, MeterQuestion, NewItems, Partition, Partitioning, TenantCells,
-    TenantName, Version,
+    Aggregate, Decimal, ItemHash, Labels, MeterAnswer, MeterPageQuery, MeterQuestion, NewItems,
+    Partition, TenantCells, TenantName, Version,
 };
+use headcount_replication::{BarrierEpochs, Batch, Entropy, Epoch};
+use headcount_rpc::SpendForwarder;
 use headcount_rpc::messages::{ForwardedSpend, Message, SpendDecision};
 use headcount_runtime::supervisor::Supervisor;
 
@@ -143,24 +145,39 @@ fn answer(readings: &Readings, asked: &MeterPageQuery) -> TenantCells {
         .flat_map(|by| asked.filter[by].iter().map(move |value| (by, value)));
     TenantCells {
         buckets: cells(None),
-        groups: groups
-            .map(|group| (vec![group.1.clone()], cells(Some(group))))
-            .collect(),
+        groups: groups.map(|group| (group.1, cells(Some(group)))).collect(),
         values: Default::default(),
     }
 }
 
+pub(crate) const ANYBODY: Spender = Spender {
+    key: None,
+    sender: None,
+};
+const UNREADABLE: PlanError = PlanError::TimedOut;
+
+/// A coordinator whose reads come from the model.
 #[derive(Clone)]
-pub(crate) struct Node {
+pub(crate) struct Modelled {
     store: Store,
-    pub(crate) coordinator: PartitionedCoordinator,
-    pub(crate) spends: Arc<Spends<Self>>,
+    coordinator: PartitionedCoordinator,
 }
 
-impl Backend for Node {
-    type Error = ();
+pub(crate) struct Node {
+    store: Store,
+    pub(crate) spends: Arc<Spends<Modelled>>,
+}
 
-    async fn read(&self, question: MeterQuestion) -> Result<Read<MeterAnswer>, ()> {
+impl Backend for Modelled {
+    fn coordinator(&self) -> &PartitionedCoordinator {
+        &self.coordinator
+    }
+
+    async fn ask(
+        &self,
+        _: Option<&str>,
+        question: MeterQuestion,
+    ) -> Result<Read<MeterAnswer>, PlanError> {
         let (mut stored, mut value) = (self.store.0.lock(), MeterAnswer::default());
         let reads = stored.reads;
         if let Some((_, late)) = stored.late.take_if(|(after, _)| *after == reads) {
@@ -169,7 +186,7 @@ impl Backend for Node {
         stored.reads += 1;
         if let Some(asked) = question.page() {
             if stored.unreadable == Some(asked.aggregate) {
-                return Err(());
+                return Err(UNREADABLE);
             }
             value
                 .page
@@ -182,7 +199,7 @@ impl Backend for Node {
                 other => panic!("{other:?}"),
             };
             if stored.unreadable.is_some() && !scopes.is_empty() {
-                return Err(());
+                return Err(UNREADABLE);
             }
             for scope in scopes {
                 let is_kept = stored.declines & 1 == 0;
@@ -206,16 +223,7 @@ impl Backend for Node {
             value,
             exact: !stored.is_inexact,
             missing: Vec::new(),
-            voided: false,
         })
-    }
-
-    fn is_partitioned(&self) -> bool {
-        self.coordinator.parts().len() > 1
-    }
-
-    async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
-        self.coordinator.write_without_timeout(items).await
     }
 }
 
@@ -236,7 +244,6 @@ impl Node {
             Coordinator::new(
                 Epoch(8).in_partition(Partition(number)),
                 BarrierEpochs::new(Epoch(99), Entropy::default),
-                Partitioning::SINGLE,
                 &store,
                 Default::default(),
                 options,
@@ -244,11 +251,29 @@ impl Node {
             )
         };
         let coordinator = PartitionedCoordinator::new((0..partitions).map(part).collect());
-        Self {
-            store,
+        let backend = Modelled {
+            store: store.clone(),
             coordinator: coordinator.expect("valid"),
-            spends: Arc::default(),
-        }
+        };
+        let spends = Arc::new(Spends::new(backend));
+        Self { store, spends }
+    }
+
+    /// Decides under `lock` from now on, behind the barriers of `coordinator`.
+    pub(crate) fn join<L: Lock + SpendForwarder + 'static>(
+        &mut self,
+        coordinator: PartitionedCoordinator,
+        lock: Arc<L>,
+    ) {
+        let mut spends = Spends::new(self.spends.backend.clone());
+        spends.cluster = Some(Cluster::new(coordinator, lock.clone(), lock));
+        self.spends = Arc::new(spends);
+    }
+
+    /// Replaces the coordinator that admits and appends.
+    pub(crate) fn serve_by(&mut self, coordinator: PartitionedCoordinator) {
+        let spends = Arc::get_mut(&mut self.spends).expect("no turn runs");
+        spends.backend.coordinator = coordinator;
     }
 
     pub(crate) fn stored(&self) -> usize {
@@ -259,27 +284,29 @@ impl Node {
         self.store.0.lock().delay = delay;
     }
 
+    pub(crate) fn fail_append(&self, failure: Option<AppendError>) {
+        self.store.0.lock().failure = failure;
+    }
+
     /// Decides a spend that, like its decision, is encoded as between coordinators.
-    async fn decide_forwarded(&self, spend: &Spend) -> Result<Decision, SpendError<()>> {
+    async fn decide_forwarded(&self, spend: &Spend) -> Result<Decision, SpendError> {
         let sent = spend.to_message(None);
         let mut received = ForwardedSpend::decode(&sent.encode()).expect("decodes");
         received.keeps_id = sent.keeps_id;
-        let decided = self
-            .spends
-            .spend(&self.coordinator, self.clone(), received.into());
+        let decided = self.spends.spend(ANYBODY, received.into());
         let decided = decided.await?;
         let answer = SpendDecision::decode(&decided.to_message().encode()).expect("decodes");
         assert_eq!(Decided::from_message(&sent, &answer), Some(decided.clone()));
         Ok(decided.decision)
     }
 
-    pub(crate) async fn decide(&self, spend: Spend) -> Result<Decision, SpendError<()>> {
-        let decided = self.spends.spend(&self.coordinator, self.clone(), spend);
+    pub(crate) async fn decide(&self, spend: Spend) -> Result<Decision, SpendError> {
+        let decided = self.spends.spend(ANYBODY, spend);
         Ok(decided.await?.decision)
     }
 
     /// Spends 1 of a user's limit of 1.
-    pub(crate) async fn spend(&self, id: usize, user: usize) -> Result<Verdict, SpendError<()>> {
+    pub(crate) async fn spend(&self, id: usize, user: usize) -> Result<Verdict, SpendError> {
         let filter = [("user".to_owned(), [user.to_string()].into())];
         let scope = Scope::new("m".into(), LimitMeasure::Sum, [0, 9], filter.into());
         let version = Version::new(
@@ -465,7 +492,7 @@ async fn a_limit_that_cannot_be_read_fails_only_the_spends_that_have_it() {
             node.spend(1, 7),
             node.spend(2, 7)
         );
-        assert_eq!(seat, Err(SpendError::Read(())));
+        assert_eq!(seat, Err(SpendError::Read(UNREADABLE)));
         assert_eq!(
             (first, second),
             (Ok(Verdict::Admitted), Ok(Verdict::Refused))
@@ -491,11 +518,7 @@ async fn a_reading_that_lands_between_the_reads_of_its_retry_counts_once() {
         node.store.0.lock().declines = declines;
         node.store.0.lock().readings = stored(1);
         node.store.0.lock().late = Some((after, stored(2)));
-        let decided = join_all([1, 2, 3].map(|id| {
-            node.spends
-                .spend(&node.coordinator, node.clone(), spend(id))
-        }))
-        .await;
+        let decided = join_all([1, 2, 3].map(|id| node.spends.spend(ANYBODY, spend(id)))).await;
         let is_refused = |decided: &Decided| decided.decision.verdict == Verdict::Refused;
         let refused = Vec::from_iter(decided.iter().flatten().map(is_refused));
         assert_eq!(refused, [false, false, true], "after {after} reads");
@@ -523,9 +546,9 @@ fn each_spend_of_a_turn_chooses_whether_its_id_is_stored() {
     assert_eq!(hashes.collect::<BTreeSet<_>>().len(), 3);
 }
 
-/// Release 0.7 rejects any further field.
+/// Release 0.10 rejects any further field.
 #[test]
-fn a_forwarded_spend_has_the_body_of_release_0_7() {
+fn a_forwarded_spend_has_the_body_of_release_0_10() {
     let spend = unlimited("a", false);
     let version = String::from_utf8(Message::encode(&spend.version)).expect("JSON");
     let (message, tenant) = (spend.to_message(None), spend.tenant.as_str());

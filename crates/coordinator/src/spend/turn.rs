@@ -7,48 +7,20 @@ use std::collections::{BTreeSet, HashSet};
 
 use super::decide::{Decision, State};
 use super::limit::{Spend, scope_bytes};
-use crate::{Read, ReadError, Receipt, Sender, WriteError};
-use headcount_model::{GroupName, GroupedItems, MeterAnswer, MeterQuestion, TenantItems, Token};
+use crate::plan::PlanError;
+use crate::{ReadError, WriteError};
+use headcount_model::{GroupName, GroupedItems, TenantItems};
+use headcount_replication::Token;
 use headcount_rpc::messages::Verdict;
 
 /// The most memory for the scopes of a turn of several spends. It also bounds the time of planning.
 const SCOPES_BYTES_MAX: usize = 512 << 10;
 
-/// Reads and writes on behalf of one caller. A turn uses the backend of its oldest spend.
-pub trait Backend: Send + Sync + 'static {
-    /// Why a read failed.
-    type Error: Clone + Send + Sync + 'static;
-
-    /// Answers a question with session consistency, and with distinct values counted.
-    fn read(
-        &self,
-        question: MeterQuestion,
-    ) -> impl Future<Output = Result<Read<MeterAnswer>, Self::Error>> + Send;
-
-    /// Whether the readings are in several partitions. Knowing this saves a turn with a distinct
-    /// count one read.
-    fn is_partitioned(&self) -> bool {
-        false
-    }
-
-    /// Whose share of the limits on waiting posts the caller's spend uses, if anybody's.
-    fn sender(&self) -> Option<Sender> {
-        None
-    }
-
-    /// Makes readings durable. Must not return while an append may still succeed, except with
-    /// [`WriteError::LogEnded`]: see [`crate::PartitionedCoordinator::write_without_timeout`].
-    fn write(
-        &self,
-        items: GroupedItems,
-    ) -> impl Future<Output = Result<Receipt, WriteError>> + Send;
-}
-
 /// Why a spend has no decision. Sending the spend again is safe.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SpendError<E> {
+pub enum SpendError {
     /// A read failed. Nothing was stored.
-    Read(E),
+    Read(PlanError),
     /// A total is not known exactly. Nothing was stored.
     Inexact,
     /// The spend was rejected, or its outcome is unknown.
@@ -59,11 +31,20 @@ pub enum SpendError<E> {
     NoHolder(String),
     /// The holder lost the lock, or fell silent. The outcome is unknown.
     LockLost,
-    /// The holder, or the way there, failed. The error says whether the outcome is unknown.
-    Forward(E),
+    /// The way to the holder failed, for this reason. The outcome is unknown.
+    Unreachable(String),
+    /// The holder has found the tenant erased.
+    Erased,
+    /// The holder has failed with this problem, which says whether the outcome is unknown.
+    Relayed {
+        /// The last part of the problem's `type`.
+        kind: String,
+        /// The problem's `detail`.
+        detail: String,
+    },
 }
 
-impl<E> SpendError<E> {
+impl SpendError {
     pub(super) fn not_holder() -> Self {
         Self::NoHolder("this coordinator has lost or released the lock".to_owned())
     }
@@ -71,7 +52,6 @@ impl<E> SpendError<E> {
 
 /// A decision whose reading, if it counts, is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Decided {
     /// The decision.
     pub decision: Decision,

@@ -16,19 +16,18 @@ impl World {
     /// as well.
     pub(super) fn hear(&self, first: u64, last: u64, others: &[Neighbour]) {
         for second in first..=last {
-            let own = self.announced("own", NeighbourRole::Appends(Some(OWN)), second);
+            let own = self.announced("own", OWN, second);
             let nodes = [&[own], others].concat();
             self.coordinator.note_neighbours(nodes);
         }
     }
 
-    pub(super) fn announced(&self, name: &str, role: NeighbourRole, second: u64) -> Neighbour {
+    pub(super) fn announced(&self, name: &str, epoch: Epoch, second: u64) -> Neighbour {
         Neighbour {
             name: name.into(),
-            release: "0.1.0".into(),
             url: format!("http://{name}"),
             seen_at: self.began + Duration::from_secs(second),
-            role,
+            epoch,
             named: Vec::new(),
             reaches: None,
         }
@@ -81,6 +80,13 @@ async fn aftermath(world: &World, plan: &LossPlan) -> Aftermath {
 
 fn is_complete(counter: &Scripted) -> bool {
     counter.0.lock().complete
+}
+
+fn id_of(batch: &headcount_rpc::messages::NotLost) -> BatchId {
+    BatchId {
+        epoch: batch.epoch,
+        sequence: batch.sequence,
+    }
 }
 
 fn lost(epoch: Epoch, first: Sequence, last: Sequence) -> Loss {
@@ -159,30 +165,6 @@ async fn counters_that_a_loss_acceptance_cannot_reach_are_reported() {
     assert_eq!(still, expected.iter().map(not_reached).collect::<Vec<_>>());
 }
 
-#[tokio::test]
-async fn nothing_is_signed_that_a_counter_which_is_heard_can_t_read() {
-    let world = both_lost().await;
-    let plan = plan(&world).await;
-    let old = world.announced("c1", NeighbourRole::Reads(1), 60);
-    let new = world.announced("c0", NeighbourRole::Reads(2), 60);
-    world.hear(61, 61, &[new.clone(), old]);
-    let refused = world.accept_all(&plan).await;
-    let name = "c1".into();
-    let release = "0.1.0".into();
-    assert_eq!(refused, Err(AcceptLossError::CannotRead { name, release }));
-    assert!(
-        !world.counters.iter().any(is_complete),
-        "nothing was appended"
-    );
-    // A record that names no counter has the earlier format.
-    let losses = world.coordinator.accept_loss(&plan.missing, &[]).await;
-    losses.expect("accepted");
-    world.hear(62, 62, &[new]);
-    let accepted = world.accept_all(&plan).await;
-    accepted.expect("accepted");
-    assert!(world.counters.iter().all(is_complete));
-}
-
 /// A batch reached one counter, was shown, and was lost with the disk of that counter, while its
 /// coordinator is about to publish it again.
 #[tokio::test]
@@ -197,13 +179,13 @@ async fn a_batch_whose_coordinator_is_there_is_not_lost_yet() {
         counter.lose_disk();
         counter.0.lock().complete = true;
     }
-    let there = world.announced("k1", NeighbourRole::Appends(Some(Epoch(1))), 60);
+    let there = world.announced("k1", Epoch(1), 60);
     world.hear(0, 60, std::slice::from_ref(&there));
     assert_eq!(world.coordinator.drop_unheld(TIMEOUT).await, Ok(0));
     let first = plan(&world).await;
     assert_eq!(first.missing, [lost(Epoch(1), 1, 2)], "the last is not");
     assert_eq!(first.not_lost.len(), 1);
-    assert_eq!(first.not_lost[0].id, foreign(3).id());
+    assert_eq!(id_of(&first.not_lost[0]), foreign(3).id());
     assert!(first.not_lost[0].why.contains("http://k1"), "{first:?}");
     let all = lost(Epoch(1), 1, 3);
     let refused = world.coordinator.accept_loss(&[all], &[]).await;
@@ -216,7 +198,7 @@ async fn a_batch_whose_coordinator_is_there_is_not_lost_yet() {
         (plan.missing.as_slice(), plan.not_lost.len()),
         (&[all][..], 0)
     );
-    let back = world.announced("k1", NeighbourRole::Appends(Some(Epoch(1))), 121);
+    let back = world.announced("k1", Epoch(1), 121);
     world.hear(121, 121, std::slice::from_ref(&back));
     let refused = world.accept_all(&plan).await;
     let Err(AcceptLossError::MayCome { sequence, why, .. }) = refused else {
@@ -240,7 +222,7 @@ async fn a_shown_batch_is_awaited_while_its_coordinator_may_resend_it() {
     world.start().await;
     world.counters[0].lose_disk();
     world.counters[0].0.lock().complete = true;
-    let there = world.announced("k1", NeighbourRole::Appends(Some(Epoch(1))), 60);
+    let there = world.announced("k1", Epoch(1), 60);
     world.hear(0, 119, std::slice::from_ref(&there));
     assert_eq!(world.coordinator.drop_unheld(TIMEOUT).await, Ok(0));
     world.hear(120, 120, &[there]);
@@ -259,7 +241,7 @@ async fn an_own_batch_that_is_in_flight_is_not_lost_yet() {
         let coordinator = world.coordinator.clone();
         async move { coordinator.write(items(2).into()).await }
     });
-    until(|| world.coordinator.inner.writer.batchers[0].submitted() >= 2).await;
+    until(|| world.coordinator.inner.writer.batcher.submitted() >= 2).await;
     world.counters[0].apply(&own(2));
     assert_eq!(world.count(Consistency::Session).await, Ok((2, true)));
     world.counters[0].lose_disk();
@@ -267,6 +249,6 @@ async fn an_own_batch_that_is_in_flight_is_not_lost_yet() {
     let plan = plan(&world).await;
     assert_eq!(plan.missing, [lost(OWN, 1, 1)], "that one is acknowledged");
     assert_eq!(plan.not_lost.len(), 1, "{plan:?}");
-    assert_eq!(plan.not_lost[0].id, own(2).id());
+    assert_eq!(id_of(&plan.not_lost[0]), own(2).id());
     posting.abort();
 }

@@ -8,12 +8,7 @@ use headcount_log::Agreement;
 use headcount_model::{Aggregate, Horizon};
 
 const HORIZON: Horizon = Horizon::at_ms(1 << 40);
-const SESSION: ReadOptions = ReadOptions {
-    consistency: Consistency::Session,
-    after: None,
-    also_after: Vec::new(),
-    timeout: Duration::from_millis(100),
-};
+const SESSION: ReadOptions = ReadOptions::new(Consistency::Session, Duration::from_millis(100));
 
 #[tokio::test(start_paused = true)]
 async fn a_counter_that_missed_the_expiry_does_not_answer_for_the_others() {
@@ -49,7 +44,6 @@ async fn an_older_node_prevents_an_expiry_but_not_a_read_of_the_horizon() {
     let refused = Err(WriteError::OlderCounter("c0".into()));
     assert_eq!(all.check_expiry(), refused);
     assert_eq!(all.expire(HORIZON).await.map(drop), refused);
-    assert_eq!(all.awaited_for_lists(), None);
     let read = all.horizon(&SESSION).await.expect("an answer");
     assert_eq!((read.value, read.exact), (Horizon::NONE, true));
 }

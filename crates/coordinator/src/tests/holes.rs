@@ -84,12 +84,7 @@ async fn a_read_waits_for_a_hole_to_be_filled() {
     let world = World::new(1);
     world.start().await;
     lose_the_second(&world);
-    let options = ReadOptions {
-        consistency: Consistency::Session,
-        after: None,
-        also_after: Vec::new(),
-        timeout: Duration::from_secs(60),
-    };
+    let options = ReadOptions::new(Consistency::Session, Duration::from_secs(60));
     let query = CountsQuery(Arc::new([tenant()]));
     let read = world.coordinator.read(&query, &options);
     let filled = async {
@@ -98,7 +93,7 @@ async fn a_read_waits_for_a_hole_to_be_filled() {
     };
     let (read, ()) = tokio::join!(read, filled);
     let read = read.expect("answers");
-    assert_eq!((read.value, read.exact), (vec![3], true));
+    assert_eq!((read.value.0, read.exact), (vec![3], true));
 }
 
 /// The token may be older than a backup from which everything was restored.
@@ -107,13 +102,11 @@ async fn a_strong_read_fails_if_no_counter_has_a_required_batch() {
     let world = World::new(1);
     world.start().await;
     let options = |consistency| ReadOptions {
-        consistency,
-        after: Some(Token {
+        after: vec![Token {
             epoch: Epoch(4711),
             sequences: [(Partition(0), 1)].into_iter().collect(),
-        }),
-        also_after: Vec::new(),
-        timeout: Duration::from_millis(200),
+        }],
+        ..ReadOptions::new(consistency, Duration::from_millis(200))
     };
     let query = CountsQuery(Arc::new([tenant()]));
     let session = options(Consistency::Session);

@@ -15,12 +15,7 @@ async fn list(world: &World, timeout: Duration) {
         after: None,
         limit: 100,
     };
-    let options = ReadOptions {
-        consistency: Consistency::Session,
-        after: None,
-        also_after: Vec::new(),
-        timeout,
-    };
+    let options = ReadOptions::new(Consistency::Session, timeout);
     let read = world.coordinator.read(&ListQuery { range }, &options).await;
     assert!(read.is_ok_and(|read| read.exact));
 }

@@ -7,6 +7,7 @@ mod cold_epochs;
 mod expiry;
 mod floor;
 mod holes;
+mod large_posts;
 mod listings;
 mod pacing;
 mod partitions;
@@ -25,9 +26,9 @@ use tokio::time::Instant;
 
 use super::*;
 use headcount_log::{AppendError, Log};
-use headcount_model::{
-    BarrierEpochs, Batch, BatchId, CounterName, Entropy, Epoch, ItemHash, LossId, NewItems,
-    Partition, Partitioning, Sequence, TenantItems, TenantName, Token,
+use headcount_model::{ItemHash, NewItems, Partition, TenantItems, TenantName};
+use headcount_replication::{
+    BarrierEpochs, Batch, BatchId, CounterName, Entropy, Epoch, LossId, Sequence, Token,
 };
 use headcount_rpc::{CountsQuery, QueryError};
 use headcount_runtime::supervisor::Supervisor;
@@ -125,7 +126,6 @@ impl World {
         let coordinator = Coordinator::new(
             OWN,
             BarrierEpochs::new(Epoch(10), entropy),
-            Partitioning::SINGLE,
             log,
             names.iter().map(|&name| name.to_owned()).collect(),
             options,
@@ -163,15 +163,10 @@ impl World {
     }
 
     async fn count(&self, consistency: Consistency) -> Result<(u64, bool), ReadError> {
-        let options = ReadOptions {
-            consistency,
-            after: None,
-            also_after: Vec::new(),
-            timeout: Duration::from_millis(100),
-        };
+        let options = ReadOptions::new(consistency, Duration::from_millis(100));
         let query = CountsQuery(Arc::new([tenant()]));
         let read = self.coordinator.read(&query, &options).await?;
-        Ok((read.value[0], read.exact))
+        Ok((read.value.0[0], read.exact))
     }
 
     /// How often each counter was queried for a count since the last call.
@@ -214,10 +209,6 @@ fn own(sequence: Sequence) -> Batch {
 }
 
 fn batch(epoch: Epoch, sequence: Sequence) -> Batch {
-    let id = BatchId {
-        partition: Partition(0),
-        epoch,
-        sequence,
-    };
+    let id = BatchId { epoch, sequence };
     Batch::new(id, 0, items(1_000 + sequence as u32))
 }

@@ -103,7 +103,6 @@ fn coordinator(epoch: u128, brokers: &[Broker], room: usize) -> PartitionedCoord
         let coordinator = Coordinator::new(
             Epoch(epoch << 32).in_partition(Partition(partition)),
             BarrierEpochs::new(Epoch(10), Entropy::default),
-            Partitioning::SINGLE,
             broker,
             vec!["c0".into(), "c1".into(), "c2".into()],
             options,
@@ -167,6 +166,15 @@ async fn a_backfill_builds_no_backlog_and_keeps_the_counters_busy() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn each_part_of_a_large_post_is_paced_within_one_wait() {
+    let (broker, coordinator) = cluster();
+    post(&coordinator, 10 * LARGE).await;
+    assert!(broker.0[0].peak() < 2.0, "{}", broker.0[0].peak());
+    broker.0.iter().for_each(|queued| queued.slow_down(8));
+    assert!(post(&coordinator, 10 * LARGE).await <= WAIT_MAX + 6 * APPEND_TIME);
+}
+
+#[tokio::test(start_paused = true)]
 async fn small_posts_and_spends_do_not_wait_for_a_backfill() {
     let (_, coordinator) = cluster();
     let live = async {
@@ -175,7 +183,7 @@ async fn small_posts_and_spends_do_not_wait_for_a_backfill() {
             sleep(20 * MS).await;
         }
         let (began, turn) = (Instant::now(), (0..5_000).flat_map(items));
-        let written = coordinator.write_without_timeout(Vec::from_iter(turn).into());
+        let written = coordinator.write_turn(None, Vec::from_iter(turn).into());
         written.await.expect("accepted");
         assert!(began.elapsed() <= 3 * APPEND_TIME);
     };

@@ -50,15 +50,10 @@ fn begin<'a>(
         .iter()
         .map(|name| TenantName::new(name).expect("valid"));
     let query = CountsQuery(tenants.collect());
-    let options = ReadOptions {
-        consistency,
-        after: None,
-        also_after: Vec::new(),
-        timeout: Duration::from_secs(60),
-    };
+    let options = ReadOptions::new(consistency, Duration::from_secs(60));
     let mut read = Box::pin(async move {
         let read = all.read(&query, &options).await.expect("an answer");
-        (read.value, read.exact)
+        (read.value.0, read.exact)
     });
     assert!(read.as_mut().now_or_never().is_none(), "it waits");
     read

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::{Consistency, NeighbourRole, ReadError};
+use crate::{Consistency, ReadError};
 
 #[tokio::test]
 async fn reads_are_exact_only_after_the_start_read() {
@@ -406,8 +406,7 @@ async fn a_strong_read_includes_known_positions_beyond_the_first_majority() {
 async fn a_majority_must_also_hold_in_each_other_coordinators_list() {
     let world = World::new(3);
     world.start().await;
-    let role = NeighbourRole::Appends(Some(Epoch(77)));
-    let mut other = world.announced("k1", role, 0);
+    let mut other = world.announced("k1", Epoch(77), 0);
     other.named = vec!["c2".to_owned()];
     other.seen_at = Instant::now();
     world.coordinator.note_neighbours(vec![other]);
@@ -416,6 +415,22 @@ async fn a_majority_must_also_hold_in_each_other_coordinators_list() {
     assert_eq!(strong, Err(ReadError::NoMajority));
     world.counters[2].set(Mode::Answers);
     assert_eq!(world.count(Consistency::Strong).await, Ok((0, true)));
+}
+
+/// docs/testing/schedules.md, 40: the unheard coordinator does not know of the new counter.
+#[tokio::test(start_paused = true)]
+async fn an_unnamed_counter_ends_no_round_while_another_coordinator_may_be_unheard() {
+    let world = World::new(1);
+    world.coordinator.share_log();
+    world.start().await;
+    let mut own = world.announced("own", OWN, 0);
+    own.named = vec!["c0".to_owned()];
+    world.coordinator.note_neighbours(vec![own]);
+    world.add("new");
+    assert_eq!(world.count(Consistency::Session).await, Ok((0, true)));
+    world.counters[0].apply(&foreign(1));
+    world.counters[0].set(Mode::Gone);
+    assert_eq!(world.count(Consistency::Session).await, Ok((0, false)));
 }
 
 /// docs/testing/schedules.md, 38: only the older counters may have got a batch.

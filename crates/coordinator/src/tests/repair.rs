@@ -332,12 +332,7 @@ async fn a_barrier_that_the_log_refuses_for_good_ends_the_coordinator() {
 
 #[tokio::test]
 async fn only_in_its_first_seconds_reads_wait_for_the_start_of_a_coordinator() {
-    let options = crate::ReadOptions {
-        consistency: Consistency::Session,
-        after: None,
-        also_after: Vec::new(),
-        timeout: 2 * SOON,
-    };
+    let options = crate::ReadOptions::new(Consistency::Session, 2 * SOON);
     let query = headcount_rpc::CountsQuery(Arc::default());
     let world = World::new(1);
     world.coordinator.remove_member("c0");

@@ -13,12 +13,7 @@ use headcount_rpc::{MeterQuery, Scanned, UsageQuery};
 async fn total(world: &World) -> Result<(u64, bool), ReadError> {
     let period = Period::new(vec![Quarter::FIRST, Quarter::LAST]).expect("valid");
     let query = UsageQuery::of(tenant(), period, Measure::Distinct);
-    let options = ReadOptions {
-        consistency: Consistency::Session,
-        after: None,
-        also_after: Vec::new(),
-        timeout: Duration::from_millis(100),
-    };
+    let options = ReadOptions::new(Consistency::Session, Duration::from_millis(100));
     let read = world.coordinator.read(&query, &options).await?;
     match read.value {
         Scanned::Usage(each) => Ok((each[0].total, read.exact)),
@@ -73,12 +68,7 @@ pub(super) async fn look_up(all: PartitionedCoordinator) -> Result<(u64, bool), 
         question: MeterQuestion::ById(tenant(), [ItemHash::of_id("1")].into()),
         key: None,
     };
-    let options = ReadOptions {
-        consistency: Consistency::Session,
-        after: None,
-        also_after: Vec::new(),
-        timeout: Duration::from_secs(1),
-    };
+    let options = ReadOptions::new(Consistency::Session, Duration::from_secs(1));
     let read = all.read(&query, &options).await?;
     Ok((read.value.ids, read.exact))
 }
@@ -162,7 +152,7 @@ async fn events_and_deletions_are_rejected_until_all_nodes_have_agreed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readings_valid_for_older_nodes_are_accepted_during_an_upgrade() {
+async fn readings_with_ids_wait_for_their_format_and_never_lose_the_ids() {
     let world = World::new(1);
     let coordinator = PartitionedCoordinator::from(world.coordinator.clone());
     let reading = |dimension_bytes: usize| {
@@ -178,9 +168,12 @@ async fn readings_valid_for_older_nodes_are_accepted_during_an_upgrade() {
             version,
             awaited: awaited.clone().unwrap_or_default(),
         });
-        assert_eq!(coordinator.awaited_for_lists(), awaited);
-        assert!(coordinator.write(reading(128)).await.is_ok());
-        assert_eq!(coordinator.write(reading(129)).await.is_ok(), version == 6);
+        for bytes in [128, 129] {
+            assert_eq!(
+                coordinator.write(reading(bytes)).await.is_ok(),
+                version == 6
+            );
+        }
     }
 }
 
@@ -208,12 +201,7 @@ pub(super) fn meter_query(aggregate: Aggregate) -> MeterQuery {
 async fn hashed_measures_need_one_upgraded_counter_and_sums_need_none() {
     let world = World::new(3);
     world.start().await;
-    let options = ReadOptions {
-        consistency: Consistency::Session,
-        after: None,
-        also_after: Vec::new(),
-        timeout: Duration::from_millis(100),
-    };
+    let options = ReadOptions::new(Consistency::Session, Duration::from_millis(100));
     let is_exact = async |aggregate| {
         let read = world
             .coordinator

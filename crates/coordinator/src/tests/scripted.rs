@@ -2,6 +2,7 @@
 //!
 //! Invariant: it keeps the contract of `Replica`, except for what its mode breaks.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,14 +12,14 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use headcount_model::{
-    AcceptanceEffect, Batch, BatchId, Epoch, EpochsDigest, Horizon, LossId, MeterAnswer, Partition,
-    Position, Requirement, Sequence, TenantName, Usage,
+use headcount_model::{Aggregate, Horizon, MeterAnswer, TenantName, Usage};
+use headcount_replication::{
+    AcceptanceEffect, Batch, BatchId, Epoch, EpochsDigest, LossId, Position, Requirement, Sequence,
 };
 use headcount_rpc::{
-    Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, Coverage, ListQuery,
-    Listing, MeterQuery, QueryError, ReadRequirement, Replica, Revision, Scanned, Status,
-    UsageQuery,
+    Answer, Answering, Answers, ColdEpochs, CountsQuery, Coverage, ErasureReply, ErasureRequest,
+    ListQuery, Listing, MeterQuery, Query, QueryError, ReadRequirement, Replica, Revision, Scanned,
+    Status, UsageQuery,
 };
 
 /// How a scripted counter answers.
@@ -37,9 +38,9 @@ pub(super) enum Mode {
 pub(super) struct Inside {
     pub position: Position,
     /// The barriers that came in this incarnation.
-    pub barriers: BTreeMap<(Partition, Epoch), Sequence>,
+    pub barriers: BTreeMap<Epoch, Sequence>,
     /// The epochs that changed in this incarnation, each with its last commit.
-    pub changed: BTreeMap<(Partition, Epoch), u64>,
+    pub changed: BTreeMap<Epoch, u64>,
     pub life: u64,
     pub commits: u64,
     pub counts: BTreeMap<String, u64>,
@@ -77,20 +78,20 @@ impl Inside {
         let known = requirement.since.filter(|since| since.leads_to(revision));
         let since = known.map_or(0, |known| known.commits);
         let (mut covered, mut cold) = (Requirement::default(), Requirement::default());
-        for (partition, epoch, part) in self.position.iter() {
-            let changed = self.changed.get(&(partition, epoch));
+        for (epoch, part) in self.position.iter() {
+            let changed = self.changed.get(&epoch);
             let is_whole = known.is_none() && requirement.whole_position;
             if is_whole && self.cools && changed.is_none() {
-                cold.add_all(partition, epoch, &part.sequences);
+                cold.add_all(epoch, &part.sequences);
             } else if is_whole || changed.is_some_and(|&commit| commit > since) {
-                covered.add_all(partition, epoch, &part.sequences);
+                covered.add_all(epoch, &part.sequences);
             }
         }
         if let ColdEpochs::Page(after) = &requirement.cold {
             self.pages += 1;
             let later = cold
                 .iter()
-                .filter(|&(partition, epoch, _)| Some(&(partition, epoch)) > after.as_deref());
+                .filter(|&(epoch, _)| Some(epoch) > after.as_ref().map(|after| after.1));
             covered = later.take(20).collect();
         }
         (
@@ -132,9 +133,7 @@ impl Scripted {
         let mut inside = self.0.lock();
         let id = batch.id();
         if batch.is_barrier() {
-            inside
-                .barriers
-                .insert((id.partition, id.epoch), id.sequence);
+            inside.barriers.insert(id.epoch, id.sequence);
             return;
         }
         inside.commits += 1;
@@ -144,20 +143,16 @@ impl Scripted {
             .map_or(&[][..], |effect| &effect.losses[..]);
         for &(epoch, first, last) in lost {
             for sequence in first..=last {
-                let lost = BatchId {
-                    epoch,
-                    sequence,
-                    ..id
-                };
+                let lost = BatchId { epoch, sequence };
                 inside.position.record(lost, 0);
             }
-            inside.changed.insert((id.partition, epoch), commits);
+            inside.changed.insert(epoch, commits);
         }
         let own = LossId::new(inside.life, inside.losses);
         let effect = batch.acceptance().map(|of| of.completes.of(&self.1, own));
         inside.complete |= effect == Some(AcceptanceEffect::Complete);
         inside.position.record(id, batch.checksum());
-        inside.changed.insert((id.partition, id.epoch), commits);
+        inside.changed.insert(id.epoch, commits);
         for items in batch.tenants() {
             inside.horizon = inside
                 .horizon
@@ -198,8 +193,44 @@ impl Scripted {
     }
 }
 
-impl Answers<CountsQuery> for Scripted {
-    fn read<'a>(
+/// How a scripted counter answers one type of query.
+trait Script<Q: Query> {
+    fn play<'a>(&'a self, query: &'a Q, asked: &'a ReadRequirement) -> Answering<'a, Q>;
+}
+
+impl Scripted {
+    /// Plays the script for `S`, if `query` has that type.
+    fn play_as<'a, S: Query, Q: Query>(
+        &'a self,
+        query: &'a Q,
+        asked: &'a ReadRequirement,
+    ) -> Option<Answering<'a, Q>>
+    where
+        Self: Script<S>,
+    {
+        let played = self.play((query as &dyn Any).downcast_ref::<S>()?, asked);
+        let same = |value| {
+            *(Box::new(value) as Box<dyn Any>)
+                .downcast()
+                .expect("Q is S")
+        };
+        Some(played.map(move |answer| Ok(answer?.map(same))).boxed())
+    }
+}
+
+/// A new type of query needs no script.
+impl<Q: Query> Answers<Q> for Scripted {
+    fn read<'a>(&'a self, query: &'a Q, asked: &'a ReadRequirement) -> Answering<'a, Q> {
+        (self.play_as::<CountsQuery, Q>(query, asked))
+            .or_else(|| self.play_as::<ListQuery, Q>(query, asked))
+            .or_else(|| self.play_as::<UsageQuery, Q>(query, asked))
+            .or_else(|| self.play_as::<MeterQuery, Q>(query, asked))
+            .expect("a scripted query")
+    }
+}
+
+impl Script<CountsQuery> for Scripted {
+    fn play<'a>(
         &'a self,
         CountsQuery(tenants): &'a CountsQuery,
         requirement: &'a ReadRequirement,
@@ -214,10 +245,9 @@ impl Answers<CountsQuery> for Scripted {
                     if inside.mode == Mode::Gone {
                         return Err(QueryError::Unreachable("gone".into()));
                     }
-                    let covers = inside.complete
-                        && inside.position.covers(&requirement.batches, Partition(0));
+                    let covers = inside.complete && inside.position.covers(&requirement.batches);
                     let barriers = requirement.barriers.iter().all(|id| {
-                        let last = inside.barriers.get(&(id.partition, id.epoch));
+                        let last = inside.barriers.get(&(id.epoch));
                         last.is_some_and(|&last| last >= id.sequence)
                     });
                     let full = covers && barriers;
@@ -230,13 +260,13 @@ impl Answers<CountsQuery> for Scripted {
                         let (covered, cold) = inside.covered(requirement);
                         inside.carried = (requirement.batches.len(), covered.len());
                         let count = |tenant: &TenantName| {
-                            [inside.counts.get(tenant.as_str()).copied().unwrap_or(0)].into()
+                            inside.counts.get(tenant.as_str()).copied().unwrap_or(0)
                         };
                         return Ok(Answer {
                             coverage: Coverage {
                                 life: inside.life,
                                 barriers,
-                                partitions: vec![(Partition(0), covers)],
+                                has_batches: covers,
                                 cold,
                                 covered,
                                 commits: inside.commits,
@@ -244,7 +274,7 @@ impl Answers<CountsQuery> for Scripted {
                                     .then(|| LossId::new(inside.life, inside.losses)),
                                 taken_back: Default::default(),
                             },
-                            value: tenants.iter().map(count).collect(),
+                            value: headcount_rpc::Counts(tenants.iter().map(count).collect()),
                         });
                     }
                 }
@@ -259,15 +289,15 @@ impl Answers<CountsQuery> for Scripted {
 pub(super) const PAGE_TIME: Duration = Duration::from_millis(50);
 
 /// Every page is empty, and counts as a query for a tenant.
-impl Answers<ListQuery> for Scripted {
-    fn read<'a>(
+impl Script<ListQuery> for Scripted {
+    fn play<'a>(
         &'a self,
         _: &'a ListQuery,
         asked: &'a ReadRequirement,
     ) -> Answering<'a, ListQuery> {
         async move {
             let one = CountsQuery([super::tenant()].into());
-            let Answer { coverage, .. } = self.read(&one, asked).await?;
+            let Answer { coverage, .. } = self.play(&one, asked).await?;
             tokio::time::sleep(PAGE_TIME).await;
             let (tenants, more) = (Vec::new(), false);
             let value = Listing { tenants, more };
@@ -281,17 +311,17 @@ impl Answers<ListQuery> for Scripted {
 pub(super) const SCAN_TIME: Duration = Duration::from_secs(10);
 
 /// The total is the count of the tenant. A scan counts as a query for it.
-impl Answers<UsageQuery> for Scripted {
-    fn read<'a>(
+impl Script<UsageQuery> for Scripted {
+    fn play<'a>(
         &'a self,
         query: &'a UsageQuery,
         asked: &'a ReadRequirement,
     ) -> Answering<'a, UsageQuery> {
         async move {
             let one = CountsQuery([super::tenant()].into());
-            let Answer { coverage, value } = self.read(&one, asked).await?;
+            let Answer { coverage, value } = self.play(&one, asked).await?;
             tokio::time::sleep(SCAN_TIME).await;
-            let (total, none) = (value[0][0], Usage::none(query.period()));
+            let (total, none) = (value.0[0], Usage::none(query.period()));
             let usage = Usage {
                 total,
                 sightings: total,
@@ -304,33 +334,22 @@ impl Answers<UsageQuery> for Scripted {
     }
 }
 
-impl Answers<ContainsQuery> for Scripted {
-    fn read<'a>(
-        &'a self,
-        _: &'a ContainsQuery,
-        _: &'a ReadRequirement,
-    ) -> Answering<'a, ContainsQuery> {
-        std::future::ready(Err(QueryError::Unreachable("not scripted".into()))).boxed()
-    }
-}
-
 /// The count of the tenant is its number of readings.
-impl Answers<MeterQuery> for Scripted {
-    fn read<'a>(
+impl Script<MeterQuery> for Scripted {
+    fn play<'a>(
         &'a self,
         query: &'a MeterQuery,
         asked: &'a ReadRequirement,
     ) -> Answering<'a, MeterQuery> {
         async move {
-            let is_hashed = query
-                .question
-                .page()
-                .is_some_and(|page| page.aggregate.is_hashed());
+            let is_hashed = query.question.page().is_some_and(|page| {
+                matches!(page.aggregate, Aggregate::Distinct | Aggregate::Digest)
+            });
             if is_hashed && self.0.lock().mode == Mode::Older {
                 return Err(QueryError::Unknown);
             }
             let one = CountsQuery([super::tenant()].into());
-            let Answer { coverage, value } = self.read(&one, asked).await?;
+            let Answer { coverage, value } = self.play(&one, asked).await?;
             let Inside {
                 horizon,
                 meter_time,
@@ -344,7 +363,7 @@ impl Answers<MeterQuery> for Scripted {
             }
             let value = MeterAnswer {
                 horizon,
-                ids: value[0][0],
+                ids: value.0[0],
                 ..MeterAnswer::default()
             };
             Ok(Answer { coverage, value })
@@ -354,6 +373,14 @@ impl Answers<MeterQuery> for Scripted {
 }
 
 impl Replica for Scripted {
+    fn growth(&self) -> BoxFuture<'_, Result<headcount_model::Growth, QueryError>> {
+        std::future::ready(Ok(Default::default())).boxed()
+    }
+
+    fn erasure(&self, _: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
+        std::future::ready(Ok(ErasureReply::default())).boxed()
+    }
+
     fn name(&self) -> &str {
         &self.1
     }
@@ -367,9 +394,5 @@ impl Replica for Scripted {
             _ => Ok(status),
         };
         std::future::ready(status).boxed()
-    }
-
-    fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
-        Some(self)
     }
 }

@@ -30,7 +30,6 @@ fn stalled(
         Coordinator::new(
             Epoch(1 << 32).in_partition(Partition(partition)),
             BarrierEpochs::new(Epoch(10), Entropy::default),
-            Partitioning::SINGLE,
             &log,
             Vec::new(),
             options,

@@ -7,13 +7,18 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::time::sleep;
 
 use super::*;
-use crate::spend::tests::{Node, seat, seat_of};
-use crate::spend::{Decided, Decision, Forwarded, Holder, Lock, SpendError, Spends, Verdict};
+use crate::spend::tests::{ANYBODY, Node, seat, seat_of};
+use crate::spend::{Holder, Lock, SpendError, Verdict};
+use headcount_model::GroupedItems;
+use headcount_rpc::messages::{ForwardedSpend, SpendAnswer, SpendDecision};
+use headcount_rpc::{ForwardError, SpendForwarder};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 struct LockState {
+    reply: Reply,
+    forwards: usize,
     /// The tenure as the process knows it, and as the broker knows it.
     believed: Option<u64>,
     real: Option<u64>,
@@ -22,6 +27,9 @@ struct LockState {
     confirm_time: Duration,
     failure: Option<String>,
     announced: Option<Holder>,
+    /// Whether readings are pledged, and whether they were at each confirmation.
+    is_pledged: bool,
+    confirmed_pledges: Vec<bool>,
 }
 
 #[derive(Default)]
@@ -35,6 +43,12 @@ impl ScriptedLock {
 }
 
 impl Lock for ScriptedLock {
+    fn append_through(&self, _: PartitionedCoordinator) {}
+
+    fn pledge(&self, _: u64, _: &TenantName, readings: Option<GroupedItems>) {
+        self.0.lock().is_pledged = readings.is_some();
+    }
+
     fn request(&self) {
         if self.0.lock().is_free {
             self.set(Some(1), Some(1));
@@ -51,7 +65,9 @@ impl Lock for ScriptedLock {
             if !confirm_time.is_zero() {
                 sleep(confirm_time).await;
             }
-            self.0.lock().real
+            let state = &mut *self.0.lock();
+            state.confirmed_pledges.push(state.is_pledged);
+            state.real
         }
         .boxed()
     }
@@ -85,10 +101,7 @@ async fn holder() -> (World, Node, Arc<ScriptedLock>) {
     let (world, mut node, lock) = (World::new(3), Node::new(1), Arc::<ScriptedLock>::default());
     world.start().await;
     lock.set(Some(1), Some(1));
-    node.spends = Arc::new(Spends::in_cluster(
-        world.coordinator.clone().into(),
-        lock.clone(),
-    ));
+    node.join(world.coordinator.clone().into(), lock.clone());
     (world, node, lock)
 }
 
@@ -102,39 +115,71 @@ async fn forwarder() -> (Node, Arc<ScriptedLock>) {
     (node, lock)
 }
 
+/// The other coordinator's answer to a forwarded spend; `None` if it hangs.
+type Reply = Option<Result<SpendAnswer, ForwardError>>;
+
+impl SpendForwarder for ScriptedLock {
+    fn forward<'a>(
+        &'a self,
+        _: &'a str,
+        _: &'a ForwardedSpend,
+    ) -> BoxFuture<'a, Result<SpendAnswer, ForwardError>> {
+        let mut state = self.0.lock();
+        state.forwards += 1;
+        match state.reply.clone() {
+            Some(reply) => std::future::ready(reply).boxed(),
+            None => std::future::pending().boxed(),
+        }
+    }
+}
+
 /// Routes a spend, and also returns how often it was forwarded.
-async fn route<F: Future<Output = Forwarded<()>>>(
+async fn route(
     node: &Node,
-    answer: impl Fn() -> F,
-) -> (Result<Verdict, SpendError<()>>, usize) {
-    let forwards = Mutex::new(0);
-    let routed = node
-        .spends
-        .route(&node.coordinator, node.clone(), seat(1, 9, 0), |_, _| {
-            *forwards.lock() += 1;
-            answer()
-        });
-    let verdict = routed.await.map(|decided| decided.decision.verdict);
-    (verdict, forwards.into_inner())
+    lock: &ScriptedLock,
+    reply: Reply,
+) -> (Result<Verdict, SpendError>, usize) {
+    lock.0.lock().reply = reply;
+    let routed = node.spends.route(ANYBODY, seat(1, 9, 0)).await;
+    let verdict = routed.map(|decided| decided.decision.verdict);
+    (verdict, std::mem::take(&mut lock.0.lock().forwards))
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_lock_lost_before_the_append_stores_nothing() {
     let (_, node, lock) = holder().await;
     lock.set(Some(1), None);
-    assert!(matches!(
-        node.spend(1, 0).await,
-        Err(SpendError::NoHolder(_))
-    ));
+    for recent in [None, Some(1)] {
+        lock.0.lock().recent = recent;
+        assert_eq!(node.spend(1, 0).await, Err(SpendError::LockLost));
+    }
     assert_eq!(node.stored(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_recent_confirmation_allows_the_append_but_not_the_answer() {
-    let (_, node, lock) = holder().await;
-    lock.set(Some(1), None);
-    lock.0.lock().recent = Some(1);
-    assert_eq!(node.spend(1, 0).await, Err(SpendError::LockLost));
+async fn a_pledge_lasts_while_its_append_can_land_and_a_rejection_confirms_its_end() {
+    for (failure, confirmed, stays) in [
+        (None, vec![true], false),
+        (
+            Some(AppendError::Full("full".into())),
+            vec![true, false],
+            false,
+        ),
+        (Some(AppendError::OutcomeUnknown), vec![true], true),
+    ] {
+        let (_, node, lock) = holder().await;
+        lock.0.lock().recent = Some(1);
+        node.delay_append(2 * SECOND);
+        node.fail_append(failure.clone());
+        let meanwhile = sleep(SECOND).map(|()| lock.0.lock().is_pledged);
+        let (outcome, was_pledged) = tokio::join!(node.spend(1, 0), meanwhile);
+        assert_eq!((outcome.is_ok(), was_pledged), (failure.is_none(), true));
+        let state = lock.0.lock();
+        assert_eq!(
+            (state.confirmed_pledges.clone(), state.is_pledged),
+            (confirmed, stays)
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -214,14 +259,14 @@ async fn a_barrier_does_not_wait_for_the_confirmation_of_an_earlier_turn() {
     let (world, node, lock) = holder().await;
     let barriers = || world.counters[0].0.lock().barriers.len();
     let (before, ms) = (barriers(), Duration::from_millis);
-    lock.0.lock().recent = Some(1);
-    lock.0.lock().confirm_time = SECOND;
+    node.delay_append(ms(2));
+    let slow_down = sleep(ms(1)).map(|()| lock.0.lock().confirm_time = SECOND);
     let spends = [(0, "a"), (3, "b")].map(async |(at, tenant)| {
         sleep(ms(at)).await;
         assert!(node.decide(seat_of(tenant)).await.is_ok());
     });
     let look = sleep(ms(5)).map(|()| barriers() - before);
-    assert_eq!(tokio::join!(join_all(spends), look).1, 2);
+    assert_eq!(tokio::join!(join_all(spends), look, slow_down).1, 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -281,7 +326,7 @@ async fn a_turn_needs_a_majority_in_every_partition() {
     let ((first, mut node, lock), (second, ..)) = (holder().await, holder().await);
     let parts = vec![first.coordinator.clone(), second.coordinator.clone()];
     let both = PartitionedCoordinator::new(parts).expect("two partitions");
-    node.spends = Arc::new(Spends::in_cluster(both, lock));
+    node.join(both, lock);
     first.reach(&[0, 1]);
     second.reach(&[1, 2]);
     assert_eq!(node.spend(1, 1).await, Ok(Verdict::Admitted));
@@ -304,45 +349,51 @@ async fn a_shutdown_finishes_the_turns_before_it_releases_the_lock() {
 #[tokio::test(start_paused = true)]
 async fn a_spend_is_tried_again_only_if_it_was_declined() {
     let (node, lock) = forwarder().await;
-    let decline = async || Forwarded::Declined("refused".into());
-    let (outcome, forwards) = route(&node, decline).await;
+    let decline = || Some(Err(ForwardError::NotTaken("refused".into())));
+    let (outcome, forwards) = route(&node, &lock, decline()).await;
     assert!(matches!(outcome, Err(SpendError::NoHolder(why)) if why.contains("refused")));
     assert!(forwards > 1);
     assert!(node.spends.outage().unwrap().contains("advertise-url"));
     lock.0.lock().is_free = true;
-    let fail = async || Forwarded::Answered(Err(SpendError::Forward(())));
-    assert_eq!(route(&node, fail).await, (Err(SpendError::Forward(())), 1));
-    assert_eq!(route(&node, decline).await, (Ok(Verdict::Admitted), 1));
+    let lost = Some(Err(ForwardError::Unknown("reset".into())));
+    let outcome = route(&node, &lock, lost).await;
+    assert!(matches!(outcome, (Err(SpendError::Unreachable(why)), 1) if why.contains("reset")));
+    assert_eq!(
+        route(&node, &lock, decline()).await,
+        (Ok(Verdict::Admitted), 1)
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_wait_for_a_hung_holder_ends_with_an_unknown_outcome() {
     let (node, lock) = forwarder().await;
     let timed_out = Err(SpendError::Write(WriteError::TimedOut));
-    assert_eq!(route(&node, std::future::pending).await, (timed_out, 1));
+    assert_eq!(route(&node, &lock, None).await, (timed_out, 1));
     let fall_silent = sleep(SECOND).map(|()| lock.0.lock().announced = None);
-    let (outcome, ()) = tokio::join!(route(&node, std::future::pending), fall_silent);
+    let (outcome, ()) = tokio::join!(route(&node, &lock, None), fall_silent);
     assert_eq!(outcome, (Err(SpendError::LockLost), 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_session_read_must_include_a_forwarded_spend() {
-    let (world, (mut node, _)) = (World::new(1), forwarder().await);
+    let (world, (mut node, lock)) = (World::new(1), forwarder().await);
     world.start().await;
-    node.coordinator = world.coordinator.clone().into();
+    node.serve_by(world.coordinator.clone().into());
     let id = foreign(1).id();
-    let decided = Decided {
-        decision: Decision {
-            verdict: Verdict::Admitted,
-            limits: Vec::new(),
-        },
-        token: Token {
-            epoch: id.epoch,
-            sequences: [(id.partition, id.sequence)].into_iter().collect(),
-        },
+    let token = Token {
+        epoch: id.epoch,
+        sequences: [(Partition(0), id.sequence)].into_iter().collect(),
     };
-    let admit = || std::future::ready(Forwarded::Answered(Ok(decided.clone())));
-    assert_eq!(route(&node, admit).await, (Ok(Verdict::Admitted), 1));
+    let limits = seat(1, 9, 0).to_message(None).limits;
+    let admitted = Some(Ok(SpendAnswer::Decided(SpendDecision {
+        verdict: Verdict::Admitted,
+        limits: vec![(1.into(), false); limits.len()],
+        token: token.to_string(),
+    })));
+    assert_eq!(
+        route(&node, &lock, admitted).await,
+        (Ok(Verdict::Admitted), 1)
+    );
     assert_eq!(world.count(Consistency::Session).await, Ok((0, false)));
     world.counters[0].apply(&foreign(1));
     assert_eq!(world.count(Consistency::Session).await, Ok((1, true)));

@@ -31,12 +31,10 @@ const MINOR_DIVISOR: usize = 4;
 
 /// Whoever has one share of the limits on waiting posts, such as an API key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct Sender(u64);
 
 impl Sender {
     /// Posts with the same `id` have the same sender.
-    #[must_use]
     pub const fn new(id: u64) -> Self {
         Self(id)
     }
@@ -44,7 +42,7 @@ impl Sender {
 
 /// On whose behalf a post waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum Submitter {
     /// No sender is known, as for erasures. Only the limits apply.
     Unknown,
     /// The post must fit into the sender's share.
@@ -54,7 +52,7 @@ pub(crate) enum Origin {
     Turn(Sender),
 }
 
-impl Origin {
+impl Submitter {
     fn sender(self) -> Option<Sender> {
         match self {
             Self::Unknown => None,
@@ -74,6 +72,8 @@ struct Held {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Charge {
     bytes: usize,
+    /// 1, or 0 for the [bytes of a part](Ticket::split_off).
+    posts: usize,
     sender: Option<Sender>,
     /// Whether the post is in [`Admission::senders`].
     is_tracked: bool,
@@ -171,7 +171,7 @@ impl Admission {
     }
 
     /// Admits a post of `bytes`, which must be released later, or rejects it without a change.
-    fn admit(&mut self, origin: Origin, bytes: usize) -> Result<Charge, WriteError> {
+    fn admit(&mut self, submitter: Submitter, bytes: usize) -> Result<Charge, WriteError> {
         self.check_open()?;
         if let Some(name) = &self.log.lagging {
             return Err(WriteError::CountersLag(name.clone()));
@@ -183,12 +183,13 @@ impl Admission {
             || self.bytes.saturating_add(bytes) > self.limits.waiting_bytes_max / UNTRACKED_DIVISOR;
         let mut charge = Charge {
             bytes,
-            sender: origin.sender(),
+            posts: 1,
+            sender: submitter.sender(),
             is_tracked: false,
             is_oversized: false,
         };
         if is_long {
-            charge = self.admit_to_long_queue(origin, charge)?;
+            charge = self.admit_to_long_queue(submitter, charge)?;
         }
         self.bytes += bytes;
         self.posts += 1;
@@ -198,13 +199,13 @@ impl Admission {
     /// Checks the byte limit and the sender's share, and counts the post for its sender.
     fn admit_to_long_queue(
         &mut self,
-        origin: Origin,
+        submitter: Submitter,
         mut charge: Charge,
     ) -> Result<Charge, WriteError> {
         let (bytes, bytes_max) = (charge.bytes, self.limits.waiting_bytes_max);
         let counted = (self.bytes - self.oversized_bytes).saturating_add(bytes);
         let fits = counted <= bytes_max;
-        let is_admitted = if let Origin::Request(sender) = origin {
+        let is_admitted = if let Submitter::Request(sender) = submitter {
             let share = |free: usize| free.saturating_mul(HELD_PER_FREE);
             let bytes_share = share(bytes_max.saturating_sub(counted)).min(bytes_max);
             let posts_share = share(self.limits.waiting_posts_max - self.posts - 1);
@@ -236,17 +237,17 @@ impl Admission {
     /// Releases an admitted post.
     fn release(&mut self, charge: Charge) {
         self.bytes -= charge.bytes;
-        self.posts -= 1;
+        self.posts -= charge.posts;
         if charge.is_oversized {
-            self.oversized_bytes = 0;
+            self.oversized_bytes -= charge.bytes;
         }
         if let Some(sender) = charge.sender.filter(|_| charge.is_tracked)
             && let Entry::Occupied(mut held) = self.senders.entry(sender)
         {
             self.tracked_bytes -= charge.bytes;
             held.get_mut().bytes -= charge.bytes;
-            held.get_mut().posts -= 1;
-            if held.get().posts == 0 {
+            held.get_mut().posts -= charge.posts;
+            if held.get().posts == 0 && held.get().bytes == 0 {
                 held.remove();
             }
         }
@@ -265,10 +266,10 @@ impl Ticket {
     /// Admits a post of `bytes`, or rejects it.
     pub(crate) fn new(
         admission: &Arc<Mutex<Admission>>,
-        origin: Origin,
+        submitter: Submitter,
         bytes: usize,
     ) -> Result<Self, WriteError> {
-        let charge = admission.lock().admit(origin, bytes)?;
+        let charge = admission.lock().admit(submitter, bytes)?;
         Ok(Self {
             admission: Arc::clone(admission),
             charge,
@@ -305,6 +306,20 @@ impl Ticket {
         })
     }
 
+    /// Moves `bytes` to a ticket for a part of the post, so that they are released with that part.
+    pub(crate) fn split_off(&mut self, bytes: usize) -> Self {
+        self.charge.bytes -= bytes;
+        Self {
+            admission: Arc::clone(&self.admission),
+            charge: Charge {
+                bytes,
+                posts: 0,
+                ..self.charge
+            },
+            overall: self.overall.clone(),
+        }
+    }
+
     /// Attaches the post's ticket for all partitions, which is held until this one is dropped.
     pub(crate) fn with_overall(mut self, overall: &Arc<Self>) -> Self {
         self.overall = Some(Arc::clone(overall));
@@ -323,7 +338,7 @@ pub(crate) fn waiting_bytes(items: &TenantItems) -> usize {
     /// Overhead per group: the headers of the name and the list, allocator rounding, and the
     /// group's entry in the batch.
     const GROUP_BYTES: usize = 160;
-    GROUP_BYTES + items.tenant.as_str().len() + items.hashes.capacity() * ITEM_HASH_BYTES
+    GROUP_BYTES + items.tenant.bytes() + items.hashes.capacity() * ITEM_HASH_BYTES
 }
 
 #[cfg(test)]
@@ -347,7 +362,7 @@ mod tests {
         };
         admission.log = lagging.clone();
         assert_eq!(
-            admission.admit(Origin::Unknown, 1),
+            admission.admit(Submitter::Unknown, 1),
             Err(WriteError::CountersLag("c2".into()))
         );
         assert_eq!(admission.check_open(), Ok(()));
@@ -356,7 +371,7 @@ mod tests {
             ..lagging
         };
         assert_eq!(
-            admission.admit(Origin::Unknown, 1),
+            admission.admit(Submitter::Unknown, 1),
             Err(WriteError::LogBlocked)
         );
         assert_eq!(admission.check_open(), Err(WriteError::LogBlocked));
@@ -365,7 +380,7 @@ mod tests {
             ..LogState::default()
         };
         assert!(
-            admission.admit(Origin::Unknown, 1).is_ok(),
+            admission.admit(Submitter::Unknown, 1).is_ok(),
             "posts may wait for an unreachable log"
         );
     }
@@ -373,7 +388,7 @@ mod tests {
     #[test]
     fn a_dropped_ticket_gives_its_share_back() {
         let admission = Arc::new(Mutex::new(Admission::new(LIMITS)));
-        let ticket = |bytes| Ticket::new(&admission, Origin::Unknown, bytes);
+        let ticket = |bytes| Ticket::new(&admission, Submitter::Unknown, bytes);
         let held = [ticket(60), ticket(40)];
         assert!(held.iter().all(Result::is_ok));
         assert_eq!(ticket(1).err(), Some(WriteError::Overloaded));
@@ -389,7 +404,7 @@ mod tests {
     }
 
     fn post(to: &Arc<Mutex<Admission>>, sender: u64, bytes: usize) -> Option<Ticket> {
-        Ticket::new(to, Origin::Request(Sender(sender)), bytes).ok()
+        Ticket::new(to, Submitter::Request(Sender(sender)), bytes).ok()
     }
 
     fn flood(to: &Arc<Mutex<Admission>>, sender: u64, bytes: usize) -> Vec<Ticket> {
@@ -404,7 +419,7 @@ mod tests {
             let second = flood(&to, 2, 10);
             assert!(second.len() >= 80, "{}", second.len());
             assert!(post(&to, 3, 10).is_some());
-            assert!(Ticket::new(&to, Origin::Turn(Sender(1)), 10).is_ok());
+            assert!(Ticket::new(&to, Submitter::Turn(Sender(1)), 10).is_ok());
             assert!(!first[699].is_of_minor_sender() && second[0].is_of_minor_sender());
             drop((first, second));
             let to = to.lock();
@@ -415,7 +430,7 @@ mod tests {
     #[test]
     fn turns_count_towards_the_share_of_their_sender() {
         let to = admission(usize::MAX, 16);
-        let turn = |_| Ticket::new(&to, Origin::Turn(Sender(1)), 1).expect("fits");
+        let turn = |_| Ticket::new(&to, Submitter::Turn(Sender(1)), 1).expect("fits");
         let _turns = Vec::from_iter((0..15).map(turn));
         assert!(post(&to, 1, 1).is_none() && post(&to, 2, 1).is_some());
     }
@@ -437,6 +452,22 @@ mod tests {
         assert!(post(&to, 3, 9_000).is_none());
         drop(oversized);
         assert!(post(&to, 3, 9_000).is_some());
+    }
+
+    #[test]
+    fn the_parts_of_a_post_release_their_bytes_in_any_order() {
+        let to = admission(8_000, 10_000);
+        let mut last = post(&to, 1, 9_000).expect("admitted alone");
+        let [first, second] = [6_000, 2_000].map(|bytes| last.split_off(bytes));
+        assert!(!last.leaves_half());
+        drop(first);
+        assert!(last.leaves_half());
+        drop(last);
+        assert_eq!(to.lock().tracked_bytes, 2_000);
+        drop(second);
+        let to = to.lock();
+        assert_eq!((to.bytes, to.tracked_bytes, to.oversized_bytes), (0, 0, 0));
+        assert_eq!((to.posts, to.senders.len()), (0, 0));
     }
 
     #[test]
@@ -471,7 +502,7 @@ mod tests {
             let mut waiting: Vec<Charge> = Vec::new();
             let sum = |all: &[Charge]| all.iter().map(|charge| charge.bytes).sum::<usize>();
             for bytes in posts {
-                match admission.admit(Origin::Unknown, bytes) {
+                match admission.admit(Submitter::Unknown, bytes) {
                     Ok(charge) => waiting.push(charge),
                     Err(refusal) => {
                         prop_assert_eq!(refusal, WriteError::Overloaded);
@@ -485,10 +516,10 @@ mod tests {
             for charge in waiting {
                 admission.release(charge);
             }
-            let huge = admission.admit(Origin::Unknown, 1_000);
+            let huge = admission.admit(Submitter::Unknown, 1_000);
             prop_assert!(huge.is_ok(), "alone, even a huge post is admitted");
             admission.is_open = false;
-            prop_assert_eq!(admission.admit(Origin::Unknown, 0), Err(WriteError::Closed));
+            prop_assert_eq!(admission.admit(Submitter::Unknown, 0), Err(WriteError::Closed));
         }
 
         #[test]

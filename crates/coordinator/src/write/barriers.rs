@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::WriteError;
 use crate::shutdown::Shutdown;
 use headcount_log::Log;
-use headcount_model::{BarrierEpochs, Batch, BatchId, Partition};
+use headcount_replication::{BarrierEpochs, Batch, BatchId};
 use headcount_runtime::clock::now_ms;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 
@@ -39,12 +39,11 @@ pub(crate) struct Barriers {
 }
 
 impl Barriers {
-    /// Starts a task that appends barriers of `partition` to `log`. It ends when this handle is
-    /// dropped, when the log ends, or when the coordinator must stop. At most `waiting_max` callers
-    /// may wait for the next barrier.
+    /// Starts a task that appends barriers to `log`. It ends when this handle is dropped, when the
+    /// log ends, or when the coordinator must stop. At most `waiting_max` callers may wait for the
+    /// next barrier.
     pub(crate) fn start(
         log: impl Log,
-        partition: Partition,
         epochs: BarrierEpochs,
         waiting_max: usize,
         shutdown: Arc<Shutdown>,
@@ -60,7 +59,6 @@ impl Barriers {
                     continue;
                 }
                 let id = BatchId {
-                    partition,
                     epoch: epochs.draw(),
                     sequence: ONLY,
                 };

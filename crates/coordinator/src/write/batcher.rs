@@ -5,10 +5,10 @@
 //! [`FairQueue`], so that no sender waits for another's backlog.
 //!
 //! Invariant: one batch is in flight. Sequences are 1, 2, 3… without gaps: if the log rejects a
-//! batch, no counter receives it, and the next batch gets its sequence. The items of a post are in
-//! one batch, unless the log does not accept a batch that large: then they are in consecutive
-//! batches, and the post is answered once all of them are durable. Once a part of a post may be
-//! counted, the post is not reported as rejected.
+//! batch, no counter receives it, and the next batch gets its sequence. The items of a payload are
+//! in one batch, unless the log does not accept a batch that large: then they are in consecutive
+//! batches, and the payload is answered once all of them are durable. Once a part of a payload may
+//! be counted, the payload is not reported as rejected.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,9 +24,9 @@ use crate::shutdown::Shutdown;
 use crate::{CoordinatorOptions, WriteError};
 use headcount_log::{AppendError, Log, batch_bytes, parts, tenant_bytes};
 use headcount_model::{
-    Acceptance, Batch, BatchId, GroupedItems, MissedReading, NewItems, Sequence, Shares,
-    TenantItems, only_erases,
+    GroupKind, GroupedItems, MissedReading, NewItems, Shares, TenantItems, only_erases,
 };
+use headcount_replication::{Acceptance, Batch, BatchId, Sequence};
 use headcount_runtime::clock::now_ms;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 use headcount_telemetry::{self as telemetry, traced};
@@ -37,10 +37,12 @@ const YIELD_POSTS_MIN: usize = 2;
 
 /// What becomes durable in a batch.
 pub(crate) enum Payload {
-    /// The items of a post for one partition.
+    /// The items of a post for one partition, or a part of them if the post is large.
     Items(GroupedItems),
     /// An operator's loss acceptance, which is appended as a batch of its own.
     Acceptance(Acceptance),
+    /// A [sentinel](Batch::sentinel), which is a batch of its own too.
+    Sentinel,
 }
 
 impl Payload {
@@ -48,7 +50,7 @@ impl Payload {
     fn erases(&self) -> bool {
         match self {
             Self::Items(items) => only_erases(items),
-            Self::Acceptance(_) => false,
+            Self::Acceptance(_) | Self::Sentinel => false,
         }
     }
 }
@@ -144,11 +146,22 @@ impl Batcher {
 }
 
 /// A group's contribution to the batch size limit: its encoded size, or more for readings that take
-/// far more memory in a store.
+/// far more memory or time in a store.
 pub(crate) fn gathered_bytes(items: &TenantItems) -> usize {
     /// This many bytes of memory in a store count as one byte of a batch.
     const WEIGHT_PER_BYTE: usize = 8;
-    tenant_bytes(items).max(items.readings_weight() / WEIGHT_PER_BYTE)
+    /// The least that a reading counts as. Shorter ones, as of many small tenants, take no less
+    /// time to commit.
+    const READING_BYTES: usize = 128;
+    let bytes = tenant_bytes(items);
+    if items.kind() != GroupKind::Readings {
+        return bytes;
+    }
+    // A void or a correction also looks up a stored reading, and cancels it.
+    let replaces = items.tenant.parts().is_none_or(|parts| parts.revision > 0);
+    let least = items.hashes.len() * READING_BYTES * if replaces { 2 } else { 1 };
+    let weight = items.readings_weight() / WEIGHT_PER_BYTE;
+    bytes.max(weight).max(least)
 }
 
 /// Decides which waiting posts share the next batch. Does no I/O.
@@ -178,13 +191,13 @@ impl Gathering {
     }
 
     /// Adds `payload` if it fits, and returns whether it did. The first payload always fits,
-    /// because posts are not split here.
+    /// because payloads are not split here.
     fn take(&mut self, payload: &Payload) -> bool {
         let erases = payload.erases();
         self.closed |= erases != self.erases;
         let (bytes, alone) = match payload {
             Payload::Items(items) => (items.iter().map(gathered_bytes).sum(), false),
-            Payload::Acceptance(_) => (0, true),
+            Payload::Acceptance(_) | Payload::Sentinel => (0, true),
         };
         let room = !self.closed && !alone && self.bytes.saturating_add(bytes) <= self.bytes_max;
         let fits = self.posts == 0 || room;
@@ -360,10 +373,8 @@ impl<L: Log> Appender<L> {
         self.progress.submitted.store(sequence, Ordering::Release);
         self.batch_items.record(batch.item_count() as f64);
         let started = Instant::now();
-        let BatchId {
-            partition, epoch, ..
-        } = batch.id();
-        let span = tracing::debug_span!("batch", %partition, %epoch, sequence);
+        let epoch = batch.id().epoch;
+        let span = tracing::debug_span!("batch",  %epoch, sequence);
         let appended = traced(span, || self.log.append(batch)).await;
         let new = appended.inspect_err(|error| {
             // No counter will ever receive a rejected batch, so a counter that holds this id got it
@@ -421,22 +432,30 @@ impl<L: Log> Appender<L> {
 
 /// Seals the payloads of `posts` as one batch. Also returns which items belong to which post.
 fn seal(id: BatchId, posts: &mut [PendingPayload]) -> (Batch, Shares) {
-    if let [
-        PendingPayload {
-            payload: Payload::Acceptance(acceptance),
-            ..
-        },
-    ] = posts
-    {
-        let batch = Batch::accepting(id, now_ms(), std::mem::take(acceptance));
-        return (batch, Shares::default());
+    match posts {
+        [
+            PendingPayload {
+                payload: Payload::Acceptance(acceptance),
+                ..
+            },
+        ] => {
+            let batch = Batch::accepting(id, now_ms(), std::mem::take(acceptance));
+            return (batch, Shares::default());
+        }
+        [
+            PendingPayload {
+                payload: Payload::Sentinel,
+                ..
+            },
+        ] => return (Batch::sentinel(id), Shares::default()),
+        _ => {}
     }
     // An acceptance among other payloads would be acknowledged without being appended.
     let has_items = |post: &PendingPayload| matches!(post.payload, Payload::Items(_));
     assert!(posts.iter().all(has_items), "an acceptance must be alone");
     let items = posts.iter_mut().map(|post| match &mut post.payload {
         Payload::Items(items) => std::mem::take(items),
-        Payload::Acceptance(_) => GroupedItems::default(),
+        Payload::Acceptance(_) | Payload::Sentinel => GroupedItems::default(),
     });
     Batch::seal(id, now_ms(), items)
 }
@@ -447,7 +466,8 @@ mod limit_tests {
 
     use super::tests::{durable, items, scripted, start, start_watched, until};
     use super::*;
-    use headcount_model::{Acceptance, GroupName, TenantName, Version};
+    use headcount_model::{GroupName, TenantName, Version};
+    use headcount_replication::Acceptance;
     use headcount_runtime::supervisor::Supervisor;
 
     #[test]

@@ -1,7 +1,7 @@
-//! The write path: admits a post, passes it to the batchers of its partitions, and acknowledges it.
+//! The write path: admits a post, passes it to its partition's batcher, and acknowledges it.
 //!
-//! Invariant: a post is acknowledged only after the append of each of its batches returned `Ok`. An
-//! error distinguishes a rejection from an unknown outcome.
+//! Invariant: a post is acknowledged only after the append of its batch returned `Ok`. An error
+//! distinguishes a rejection from an unknown outcome.
 
 pub(crate) mod admission;
 pub(crate) mod barriers;
@@ -17,15 +17,13 @@ use thiserror::Error;
 
 use crate::CoordinatorOptions;
 use crate::shutdown::Shutdown;
-use admission::{Admission, Origin, Ticket, waiting_bytes};
+use admission::{Admission, Submitter, Ticket, waiting_bytes};
 pub(crate) use barriers::Barrier;
 use barriers::Barriers;
 use batcher::{Batcher, Durable, Payload};
 use headcount_log::Log;
-use headcount_model::{
-    BarrierEpochs, BatchId, Epoch, GroupedItems, MissedReading, Partition, Partitioning, Token,
-    TokenEntries, item_count,
-};
+use headcount_model::{GroupedItems, MissedReading, Partition, item_count};
+use headcount_replication::{BarrierEpochs, BatchId, Epoch, Sequence, Token, TokenEntries};
 use headcount_runtime::supervisor::Supervisor;
 use headcount_telemetry as telemetry;
 
@@ -57,7 +55,8 @@ pub enum WriteError {
     /// The batch exceeds the log's size limit, given in bytes, and cannot be split.
     #[error("the broker accepts messages of at most {0} bytes")]
     TooLarge(usize),
-    /// Some partitions rejected their items, while items in other partitions may count.
+    /// Some partitions rejected their items, or a later part of a large post was rejected. The
+    /// other items may count.
     #[error("some of the items were rejected")]
     PartlyRejected,
     /// Unknown outcome: the post did not become durable in time, but still may.
@@ -70,7 +69,6 @@ pub enum WriteError {
 
 impl WriteError {
     /// Whether nothing was accepted. Otherwise the items may count.
-    #[must_use]
     pub fn is_rejection(&self) -> bool {
         match self {
             Self::Overloaded
@@ -139,10 +137,9 @@ pub struct Receipt {
 /// The appending half of a coordinator.
 pub(crate) struct Writer {
     pub epoch: Epoch,
-    pub partitioning: Partitioning,
     pub options: CoordinatorOptions,
     pub admission: Arc<Mutex<Admission>>,
-    pub batchers: Vec<Batcher>,
+    pub batcher: Batcher,
     pub shutdown: Arc<Shutdown>,
     /// Counts acknowledged items.
     accepted: metrics::Counter,
@@ -150,54 +147,42 @@ pub(crate) struct Writer {
     pub tells_new: bool,
     /// Barriers have epochs of their own. Positions do not record barriers, so in the epoch of the
     /// batches their sequences would look like holes.
-    barriers: Vec<Barriers>,
+    barriers: Barriers,
 }
 
 impl Writer {
     pub(crate) fn start(
         epoch: Epoch,
-        barrier_epochs: &BarrierEpochs,
-        partitioning: Partitioning,
+        barrier_epochs: BarrierEpochs,
         log: &impl Log,
         options: CoordinatorOptions,
         supervisor: &Supervisor,
     ) -> Self {
         WriteError::init_metric();
         let shutdown = Arc::new(Shutdown::new());
-        let batcher = |partition| {
-            let first = BatchId {
-                partition,
-                epoch,
-                sequence: 1,
-            };
-            Batcher::start(
-                log.clone(),
-                first,
-                &options,
-                Arc::clone(&shutdown),
-                supervisor,
-            )
-        };
+        let first = BatchId { epoch, sequence: 1 };
+        let batcher = Batcher::start(
+            log.clone(),
+            first,
+            &options,
+            Arc::clone(&shutdown),
+            supervisor,
+        );
         let barriers_max = options.strong_reads_max.saturating_add(OTHER_BARRIERS_MAX);
-        let barriers = |partition| {
-            let (epochs, shutdown) = (barrier_epochs.clone(), Arc::clone(&shutdown));
-            Barriers::start(
-                log.clone(),
-                partition,
-                epochs,
-                barriers_max,
-                shutdown,
-                supervisor,
-            )
-        };
+        let barriers = Barriers::start(
+            log.clone(),
+            barrier_epochs,
+            barriers_max,
+            Arc::clone(&shutdown),
+            supervisor,
+        );
         Self {
             epoch,
-            partitioning,
             options,
             admission: Arc::new(Mutex::new(Admission::new(options.admission))),
             tells_new: log.tells_new(),
-            batchers: partitioning.all().map(batcher).collect(),
-            barriers: partitioning.all().map(barriers).collect(),
+            batcher,
+            barriers,
             shutdown,
             accepted: metrics::counter!(telemetry::ITEMS_ACCEPTED),
         }
@@ -219,45 +204,42 @@ impl Writer {
         (admission.posts, admission.bytes)
     }
 
-    /// Begins to append a barrier to every partition.
-    pub(crate) async fn begin_barriers(&self) -> Result<Vec<Barrier>, WriteError> {
-        futures_util::future::try_join_all(self.barriers.iter().map(Barriers::begin)).await
+    /// Begins to append a barrier.
+    pub(crate) async fn begin_barrier(&self) -> Result<Barrier, WriteError> {
+        self.barriers.begin().await
     }
 
-    /// Appends a barrier to every partition and returns their batch ids.
-    pub(crate) async fn append_barriers(&self) -> Result<Vec<BatchId>, WriteError> {
-        let appended = self
-            .begin_barriers()
-            .await?
-            .into_iter()
-            .map(Barrier::durable);
-        futures_util::future::try_join_all(appended).await
+    /// Appends a barrier and returns its id.
+    pub(crate) async fn append_barrier(&self) -> Result<BatchId, WriteError> {
+        self.begin_barrier().await?.durable().await
     }
 
     pub(crate) async fn write(
         &self,
-        origin: Origin,
+        submitter: Submitter,
         items: GroupedItems,
         timeout: Duration,
     ) -> Result<Receipt, WriteError> {
         if items.is_empty() {
-            let epoch = self.epoch;
-            let sequences = TokenEntries::new();
             return Ok(Receipt {
-                token: Token { epoch, sequences },
+                token: self.token(None),
                 new: self.tells_new.then_some(0),
                 misses: Vec::new(),
             });
         }
-        let admitted = self.admit(origin, &items);
+        let admitted = self.admit(submitter, &items);
         self.write_admitted(items, admitted, timeout).await
     }
 
     /// Admits or rejects `items`, which must not be empty.
-    pub(super) fn admit(&self, origin: Origin, items: &GroupedItems) -> Result<Ticket, WriteError> {
+    pub(super) fn admit(
+        &self,
+        submitter: Submitter,
+        items: &GroupedItems,
+    ) -> Result<Ticket, WriteError> {
         let bytes = items.iter().map(waiting_bytes).sum();
         self.admission()
-            .and_then(|to| Ticket::new(to, origin, bytes))
+            .and_then(|to| Ticket::new(to, submitter, bytes))
     }
 
     /// Makes admitted items durable, and records the outcome in the metrics.
@@ -267,60 +249,45 @@ impl Writer {
         admitted: Result<Ticket, WriteError>,
         timeout: Duration,
     ) -> Result<Receipt, WriteError> {
-        let epoch = self.epoch;
         let count = item_count(&items);
         let written = match admitted {
             Ok(ticket) => {
                 // Pinned here because moving the future into the timeout would copy it twice.
-                let durable = pin!(self.enqueue(items, Arc::new(ticket)));
+                let durable = pin!(
+                    self.batcher
+                        .enqueue(Payload::Items(items), Some(Arc::new(ticket)))
+                );
                 let durable = tokio::time::timeout(timeout, durable).await;
                 durable.unwrap_or(Err(WriteError::TimedOut))
             }
             Err(error) => Err(error),
         };
-        let receipt = written.inspect_err(|error| {
+        let Durable {
+            sequence,
+            new,
+            misses,
+        } = written.inspect_err(|error| {
             metrics::counter!(telemetry::POSTS_REJECTED, "reason" => error.reason()).increment(1);
         })?;
         self.accepted.increment(count as u64);
-        for (partition, sequence) in &receipt.token.sequences {
-            tracing::debug!(%partition, %epoch, sequence, "post acknowledged");
-        }
-        Ok(receipt)
-    }
-
-    /// Passes items to the batchers of their partitions and waits until all are durable.
-    async fn enqueue(
-        &self,
-        items: GroupedItems,
-        ticket: Arc<Ticket>,
-    ) -> Result<Receipt, WriteError> {
-        let enqueue = async |partition: Partition, items, ticket| {
-            let batcher = &self.batchers[usize::from(partition.0)];
-            let durable = batcher.enqueue(Payload::Items(items), Some(ticket));
-            Ok::<_, WriteError>((partition, durable.await?))
-        };
-        if let Some(only) = self.partitioning.only() {
-            return Ok(self.receipt(&[enqueue(only, items, ticket).await?]));
-        }
-        let parts = items.split(self.partitioning).into_iter();
-        let durable = parts.map(|(partition, items)| enqueue(partition, items, ticket.clone()));
-        Ok(self.receipt(&futures_util::future::try_join_all(durable).await?))
-    }
-
-    #[inline]
-    fn receipt(&self, parts: &[(Partition, Durable)]) -> Receipt {
-        let (epoch, mut misses) = (self.epoch, Vec::new());
-        let sequences = parts
-            .iter()
-            .map(|(of, durable)| (*of, durable.sequence))
-            .collect();
-        parts
-            .iter()
-            .for_each(|(_, durable)| misses.extend_from_slice(&durable.misses));
-        Receipt {
-            token: Token { epoch, sequences },
-            new: parts.iter().map(|(_, durable)| durable.new).sum(),
+        tracing::debug!(epoch = %self.epoch, sequence, "post acknowledged");
+        Ok(Receipt {
+            token: self.token(Some(sequence)),
+            new,
             misses,
+        })
+    }
+
+    /// The token for a batch, if there is one. It names partition 0, until the router fills in the
+    /// number.
+    pub(crate) fn token(&self, sequence: Option<Sequence>) -> Token {
+        let mut sequences = TokenEntries::new();
+        if let Some(sequence) = sequence {
+            sequences.push((Partition(0), sequence));
+        }
+        Token {
+            epoch: self.epoch,
+            sequences,
         }
     }
 }

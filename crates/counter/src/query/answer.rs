@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::waiting::{Lack, TaskEnded};
 use crate::LocalCounter;
-use headcount_model::{EpochsDigest, LossId, Requirement};
+use headcount_replication::{EpochsDigest, LossId, Requirement};
 use headcount_rpc::{
     Answer, ColdEpochs, Coverage, QueryError, ReadRequirement, Revision, TakenBack,
 };
@@ -32,8 +32,7 @@ impl Wanted<'_> {
     /// Whether some required batches may be in cold epochs that have not been searched.
     fn may_be_cold(&self, committed: &CommittedState) -> bool {
         let (position, mut epochs) = (committed.position(), self.requirement.batches.iter());
-        position.cold() != self.looked_up
-            && epochs.any(|(partition, epoch, _)| !position.is_live((partition, epoch)))
+        position.cold() != self.looked_up && epochs.any(|(epoch, _)| !position.is_live(epoch))
     }
 }
 
@@ -158,14 +157,8 @@ impl<R: StoreReader> LocalCounter<R> {
         if let Some(unseen) = self.progress.unseen(&requirement.barriers) {
             return Lack::Barrier(unseen);
         }
-        let missing = |partition| {
-            committed
-                .position()
-                .live()
-                .missing(&requirement.batches, partition)
-        };
         if committed.complete() {
-            committed.partitioning().all().find_map(missing)
+            committed.position().live().missing(&requirement.batches)
         } else {
             None
         }
@@ -204,23 +197,13 @@ impl<R: StoreReader> LocalCounter<R> {
             None => Some(0),
         };
         let (covered, cold) = self.named(committed, since, &requirement.cold);
-        let covers = |partition| {
-            committed.complete()
-                && committed
-                    .position()
-                    .live()
-                    .covers(&requirement.batches, partition)
-        };
+        let covers = || committed.position().live().covers(&requirement.batches);
         Coverage {
             life,
             // No commit finishes while the guard is held, so everything that a noted barrier proves
             // is in it.
             barriers: self.progress.has_seen(&requirement.barriers),
-            partitions: committed
-                .partitioning()
-                .all()
-                .map(|partition| (partition, covers(partition)))
-                .collect(),
+            has_batches: committed.complete() && covers(),
             covered,
             cold,
             commits,

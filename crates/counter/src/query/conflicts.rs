@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use headcount_model::{Batch, Conflict, GroupKind, GroupName, MissedReading};
+use headcount_model::{Conflict, GroupKind, GroupName, MissedReading};
+use headcount_replication::Batch;
 use headcount_rpc::RecentConflicts;
 
 /// How long an entry is kept after its last conflict.

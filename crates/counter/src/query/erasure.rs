@@ -20,9 +20,9 @@ pub(crate) enum PurgeOf {
     Readings,
 }
 
-/// Starts a purge. The error says why it cannot start.
+/// Starts a purge. The error is the state of a purge that cannot start.
 pub(crate) type BeginPurge =
-    Arc<dyn Fn(PurgeOf) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+    Arc<dyn Fn(PurgeOf) -> BoxFuture<'static, Result<(), PurgeProgress>> + Send + Sync>;
 
 impl<R: StoreReader> LocalCounter<R> {
     pub(super) async fn reply(&self, request: ErasureRequest) -> ErasureReply {
@@ -39,10 +39,12 @@ impl<R: StoreReader> LocalCounter<R> {
             ErasureRequest::Reopen(name) if self.is_alone => {
                 (self.begin_purge)(PurgeOf::Tenants(Some(name))).await
             }
-            ErasureRequest::Reopen(_) => Err("a counter of a cluster reopens no name".to_owned()),
+            ErasureRequest::Reopen(_) => Err(PurgeProgress::failed(
+                "a counter of a cluster reopens no name".to_owned(),
+            )),
             ErasureRequest::Progress => Ok(()),
         };
-        let purge = begun.map_or_else(PurgeProgress::failed, |()| self.reader.purge_progress());
+        let purge = begun.err().unwrap_or_else(|| self.reader.purge_progress());
         ErasureReply { tenants, purge }
     }
 }

@@ -19,11 +19,13 @@ use super::erasure::BeginPurge;
 use super::progress::Watching;
 use super::turns::Number;
 use super::waiting::Lack;
-use headcount_model::{BatchId, Growth, NOT_RESTORED, Partition, RESTORED_EPOCH, TenantRange};
+use headcount_log::LossEvidence;
+use headcount_model::{Growth, TenantRange};
+use headcount_replication::{BatchId, RESTORED_EPOCH};
 use headcount_rpc::{
-    Answer, Answering, Answers, Contains, ContainsQuery, CountsQuery, ErasureReply, ErasureRequest,
-    GROWTH_TENANTS, ItemsQuery, ListQuery, Listing, MeterQuery, QueryError, ReadRequirement,
-    Replica, Status,
+    Answer, Answering, Answers, Contains, ContainsQuery, Counts, CountsQuery, ErasureReply,
+    ErasureRequest, GROWTH_TENANTS, ListQuery, Listing, QueryError, ReadRequirement, Replica,
+    Status,
 };
 use headcount_store::{PendingRead, StoreReader};
 
@@ -74,7 +76,6 @@ impl<R: StoreReader> LocalCounter<R> {
     }
 
     /// Sets the callback that reports the log connection's state in the status.
-    #[must_use]
     pub fn with_connection(self, disconnected: Disconnected) -> Self {
         Self {
             disconnected,
@@ -85,7 +86,6 @@ impl<R: StoreReader> LocalCounter<R> {
     /// Declares this the only counter of a coordinator with the same lifetime. No answer can then
     /// cover less than an earlier one, so the coordinator need not track coverage: a whole position
     /// names only the epochs with holes, and other answers name none.
-    #[must_use]
     pub fn alone(self) -> Self {
         Self {
             is_alone: true,
@@ -134,8 +134,9 @@ impl<R: StoreReader> LocalCounter<R> {
     /// keys because of a loss that its log reported, or because of a hole.
     pub(crate) fn has_caught_up(&self, peer: &str, content: &str, after_loss: bool) {
         let why = self.progress.doubt().filter(|_| after_loss);
-        let why = why.map(|(why, _)| why);
-        let why = why.unwrap_or_else(|| "batches were missing in its queue".to_owned());
+        let why = why
+            .as_ref()
+            .map_or("batches were missing in its queue", |(why, _)| why.as_str());
         let what = format!("received a snapshot of {peer} with {content}: {why}");
         self.progress.set_last_catch_up(what);
     }
@@ -179,7 +180,8 @@ impl<R: StoreReader> Answers<CountsQuery> for LocalCounter<R> {
         query: &'a CountsQuery,
         requirement: &'a ReadRequirement,
     ) -> Answering<'a, CountsQuery> {
-        let counts = |committed: &CommittedGuard<'_>| self.reader.counts(committed, &query.0);
+        let counts =
+            |committed: &CommittedGuard<'_>| self.reader.counts(committed, &query.0).map(Counts);
         self.answer(requirement, counts).boxed()
     }
 }
@@ -230,11 +232,9 @@ impl<R: StoreReader> Answers<ListQuery> for LocalCounter<R> {
 
 /// Why the counter lacks items, if it knows that the cluster was restored from a backup but has not
 /// received the restored data.
-fn not_restored(committed: &CommittedGuard<'_>) -> Option<String> {
+fn not_restored(committed: &CommittedGuard<'_>) -> Option<LossEvidence> {
     let holes = committed.position().live().with_holes();
-    holes
-        .get(Partition(0), RESTORED_EPOCH)
-        .map(|_| NOT_RESTORED.to_owned())
+    holes.get(RESTORED_EPOCH).map(|_| LossEvidence::NotRestored)
 }
 
 impl<R: StoreReader> Replica for LocalCounter<R> {
@@ -253,6 +253,7 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
         let (last_catch_up, caught_up_at) = self.progress.last_catch_up().unzip();
         let doubt = self.progress.doubt().filter(|_| !committed.complete());
         let (doubt, doubted_at) = doubt.unzip();
+        let doubt = not_restored(&committed).or(doubt);
         let ms_since = |at: Instant| at.elapsed().as_millis() as u64;
         let status = Status {
             name: self.name.to_string(),
@@ -279,7 +280,8 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
             disk_free_bytes: stats.disk_free_bytes,
             horizon: committed.horizon(),
             runs: stats.runs,
-            doubt: not_restored(&committed).or(doubt),
+            not_restored: doubt == Some(LossEvidence::NotRestored),
+            doubt: doubt.map(|why| why.as_str().to_owned()),
             doubt_ms_ago: doubted_at.map(ms_since),
             problem: self.progress.problem(),
             disconnected: (self.disconnected)(),
@@ -305,13 +307,5 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
 
     fn growth(&self) -> BoxFuture<'_, Result<Growth, QueryError>> {
         std::future::ready(Ok(self.reader.growth(GROWTH_TENANTS))).boxed()
-    }
-
-    fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
-        Some(self)
-    }
-
-    fn items(&self) -> Option<&dyn Answers<ItemsQuery>> {
-        Some(self)
     }
 }

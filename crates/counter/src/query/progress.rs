@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use super::conflicts::{ConflictTable, conflicts_of};
 use super::waiting::Waiters;
-use headcount_model::{
-    Batch, BatchId, Conflict, Epoch, LossId, MissedReading, Partition, Sequence,
-};
+use headcount_log::LossEvidence;
+use headcount_model::{Conflict, MissedReading};
+use headcount_replication::{Batch, BatchId, Epoch, LossId, Sequence};
 use headcount_rpc::RecentConflicts;
 use headcount_telemetry as telemetry;
 
@@ -66,20 +66,19 @@ const EPOCHS_MAX: usize = 16_384;
 /// barriers of an incarnation; in such an epoch, a later barrier implies the earlier ones.
 #[derive(Default)]
 struct SeenBarriers {
-    last: BTreeMap<(Partition, Epoch), (Sequence, u64)>,
+    last: BTreeMap<Epoch, (Sequence, u64)>,
     /// The same entries, in order of arrival.
-    by_note: BTreeMap<u64, (Partition, Epoch)>,
+    by_note: BTreeMap<u64, Epoch>,
     notes: u64,
 }
 
 impl SeenBarriers {
     fn note(&mut self, id: &BatchId) {
         self.notes += 1;
-        let epoch = (id.partition, id.epoch);
-        let last = self.last.entry(epoch).or_default();
+        let last = self.last.entry(id.epoch).or_default();
         self.by_note.remove(&last.1);
         *last = (last.0.max(id.sequence), self.notes);
-        self.by_note.insert(self.notes, epoch);
+        self.by_note.insert(self.notes, id.epoch);
         if self.last.len() > EPOCHS_MAX
             && let Some((_, oldest)) = self.by_note.pop_first()
         {
@@ -93,7 +92,7 @@ impl SeenBarriers {
     }
 
     fn has(&self, id: &BatchId) -> bool {
-        let last = self.last.get(&(id.partition, id.epoch));
+        let last = self.last.get(&id.epoch);
         last.is_some_and(|&(last, _)| last >= id.sequence)
     }
 }
@@ -107,7 +106,7 @@ struct Shared {
     /// Changes with each loss.
     loss_mark: AtomicU64,
     /// Why batches may have been lost, and when that was reported.
-    doubt: Mutex<Option<(String, Instant)>>,
+    doubt: Mutex<Option<(LossEvidence, Instant)>>,
     /// When the oldest uncommitted delivery arrived.
     pending_since: Mutex<Option<Instant>>,
     catch_up: Mutex<Option<String>>,
@@ -203,7 +202,7 @@ impl Progress {
     }
 
     /// Records why batches may have been lost.
-    pub(crate) fn doubt(&self, why: String) {
+    pub(crate) fn doubt(&self, why: LossEvidence) {
         *self.0.doubt.lock() = Some((why, Instant::now()));
     }
 
@@ -308,7 +307,7 @@ impl Watching {
     }
 
     /// Why batches may have been lost, as the log last reported in this incarnation, and when.
-    pub(crate) fn doubt(&self) -> Option<(String, Instant)> {
+    pub(crate) fn doubt(&self) -> Option<(LossEvidence, Instant)> {
         self.0.doubt.lock().clone()
     }
 
@@ -344,7 +343,6 @@ mod tests {
     fn seen_barriers_are_bounded_and_the_oldest_is_evicted() {
         let (progress, watching) = Progress::new();
         let barrier = |epoch: usize| BatchId {
-            partition: Partition(0),
             epoch: Epoch(epoch as u128),
             sequence: 1,
         };

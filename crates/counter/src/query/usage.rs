@@ -92,8 +92,7 @@ impl<R: StoreReader> Answers<MeterQuery> for LocalCounter<R> {
     ) -> Answering<'a, MeterQuery> {
         async move {
             let begin = |committed: &CommittedGuard<'_>, may_continue| {
-                self.reader
-                    .meters_continuing(committed, &query.question, may_continue)
+                self.reader.meters(committed, &query.question, may_continue)
             };
             let Answer { coverage, value } =
                 self.scanned(requirement, query.share(), begin).await?;
@@ -136,12 +135,7 @@ impl<R: StoreReader> LocalCounter<R> {
     ) -> Result<Answer<Result<T, u64>>, QueryError> {
         let scanned = self.scan_in_turn(requirement, share, begin);
         let scanned = timeout(requirement.wait + SCAN_TIME_MAX, scanned);
-        let mut answer = scanned.await.map_err(|_| QueryError::Busy)??;
-        // The value is a sum over all partitions, so it covers all of them or none.
-        let covers = answer.coverage.has_batches();
-        let partitions = answer.coverage.partitions.iter_mut();
-        partitions.for_each(|(_, is_covered)| *is_covered = covers);
-        Ok(answer)
+        scanned.await.map_err(|_| QueryError::Busy)?
     }
 
     async fn scan_in_turn<T: Send + 'static>(

@@ -14,7 +14,7 @@ use metrics::Gauge;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use headcount_model::{BatchId, Sequence};
+use headcount_replication::{BatchId, Sequence};
 use headcount_telemetry as telemetry;
 
 /// Maximum queries that wait for batches or for completeness; further ones are rejected.
@@ -94,7 +94,7 @@ impl Waiters {
         };
         let one_more = |number: usize| (number < places_max).then_some(number + 1);
         taken
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, one_more)
             .ok()?;
         self.gauge.increment(1.0);
         Some(WaitPermit {
@@ -243,11 +243,10 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
-    use headcount_model::{Epoch, Partition};
+    use headcount_replication::Epoch;
 
     fn id(epoch: u128, sequence: Sequence) -> BatchId {
         BatchId {
-            partition: Partition(0),
             epoch: Epoch(epoch),
             sequence,
         }

@@ -23,7 +23,7 @@ use crate::catch_up::{CatchUpAction, Holding, PeerInfo, next, notice};
 use crate::snapshot::{SnapshotDecoder, SnapshotError};
 use crate::task::control::{Command, ControlError, CounterControl, SnapshotCollector};
 use headcount_log::Log;
-use headcount_model::{BatchId, Requirement};
+use headcount_replication::{BatchId, Requirement};
 use headcount_rpc::{Coverage, Peer, QueryError, ReadRequirement, Replica, Revision};
 use headcount_runtime::supervisor::Ended;
 use headcount_store::StoreReader;
@@ -128,7 +128,6 @@ pub(crate) enum RoundError {
 
 impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
     /// Creates anti-entropy for `own`. `barriers` must use the same counter's queue.
-    #[must_use]
     pub fn new(
         own: LocalCounter<R>,
         control: CounterControl,
@@ -154,7 +153,6 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
     }
 
     /// Sets which peers can't make this counter complete.
-    #[must_use]
     pub fn distrusting(self, distrust: Distrust) -> Self {
         Self { distrust, ..self }
     }
@@ -446,8 +444,8 @@ fn has_complete(peers: &[PeerInfo]) -> bool {
 /// What a counter holds, according to an answer for which no batch was required.
 fn holding(coverage: Coverage, is_trusted: bool) -> Holding {
     Holding {
-        // No batch was required, so only an incomplete partition is reported as not covered.
-        complete: is_trusted && coverage.has_batches(),
+        // No batch was required, so only an incomplete counter reports that it lacks some.
+        complete: is_trusted && coverage.has_batches,
         position: coverage.covered,
     }
 }

@@ -6,15 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use futures_util::{FutureExt, TryFutureExt};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::barriers::NoBarrier;
 use super::peer::stream;
 use crate::task::control::{Command, ControlError, CounterControl};
 use crate::{Distrust, LocalCounter, Peers};
-use headcount_model::{BatchId, Requirement};
+use headcount_replication::{BatchId, Requirement};
 use headcount_rpc::{
     BackupObstacle, BackupRefused, BackupSource, ColdEpochs, QueryError, ReadRequirement, Replica,
     SnapshotStream,
@@ -39,35 +39,6 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the counter to get what its peers have.
 const COVER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why a backup did not begin.
-struct Refusal {
-    refused: BackupRefused,
-    /// Only for [`BackupRefused::NotComplete`], which has several causes.
-    obstacle: Option<BackupObstacle>,
-}
-
-impl Refusal {
-    fn not_complete(obstacle: BackupObstacle, why: String) -> Self {
-        Self {
-            refused: BackupRefused::NotComplete(why),
-            obstacle: Some(obstacle),
-        }
-    }
-}
-
-impl From<BackupRefused> for Refusal {
-    fn from(refused: BackupRefused) -> Self {
-        let obstacle = None;
-        Self { refused, obstacle }
-    }
-}
-
-impl From<QueryError> for Refusal {
-    fn from(error: QueryError) -> Self {
-        BackupRefused::Counter(error).into()
-    }
-}
-
 /// Makes backups of one counter, one at a time.
 pub struct Backups<R> {
     counter: LocalCounter<R>,
@@ -84,7 +55,6 @@ pub struct Backups<R> {
 impl<R: StoreReader> Backups<R> {
     /// Backups of `counter`, whose store `copy` copies. Without a cluster, everything acknowledged
     /// is committed, and there are no peers.
-    #[must_use]
     pub fn new(counter: LocalCounter<R>, control: CounterControl, copy: CopyFiles) -> Self {
         Self {
             counter,
@@ -99,7 +69,6 @@ impl<R: StoreReader> Backups<R> {
     }
 
     /// Sets how a counter of a cluster proves that it has everything.
-    #[must_use]
     pub fn in_cluster(mut self, pass_barriers: PassBarriers, peers: Peers) -> Self {
         (self.pass_barriers, self.peers) = (pass_barriers, peers);
         self.is_alone = false;
@@ -108,7 +77,6 @@ impl<R: StoreReader> Backups<R> {
 
     /// Sets which counters cannot vouch for completeness. If this counter is distrusted, it needs a
     /// trusted peer.
-    #[must_use]
     pub fn distrusting(self, distrust: Distrust) -> Self {
         Self { distrust, ..self }
     }
@@ -118,15 +86,11 @@ impl<R: StoreReader> Backups<R> {
     /// # Errors
     /// The counter may be incomplete, or is in a cluster and cannot write a checkpoint.
     pub async fn prepare(&self) -> Result<(), BackupRefused> {
-        self.checkpoint().await.map_err(|refusal| refusal.refused)
-    }
-
-    async fn checkpoint(&self) -> Result<(), Refusal> {
         tracing::info!(counter = self.counter.name(), "backup requested");
         self.check_complete().await?;
         let passed = (self.pass_barriers)().await;
         let barriers = passed.map_err(|error| {
-            Refusal::not_complete(
+            BackupRefused::NotComplete(
                 BackupObstacle::Outage,
                 format!("{error}; the counter is far behind, or the broker is not reachable"),
             )
@@ -136,18 +100,18 @@ impl<R: StoreReader> Backups<R> {
             Ok(()) => {}
             // The backup reads the unflushed commits from memory.
             Err(ControlError::Full(_)) if self.is_alone => {}
-            Err(ControlError::Full(what)) => return Err(BackupRefused::Full(what).into()),
+            Err(ControlError::Full(what)) => return Err(BackupRefused::Full(what)),
             Err(error) => return Err(QueryError::Unreachable(error.to_string()).into()),
         }
         // Check again: the checkpoint includes any loss reported in the meantime.
         self.check_complete().await
     }
 
-    async fn begin(&self, has: Vec<String>) -> Result<SnapshotStream, Refusal> {
+    async fn begin(&self, has: Vec<String>) -> Result<SnapshotStream, BackupRefused> {
         let one = Arc::clone(&self.one).try_acquire_owned();
         let permit = one.map_err(|_| BackupRefused::Busy)?;
         let taken_at_ms = now_ms();
-        self.checkpoint().await?;
+        self.prepare().await?;
         let copy = Arc::clone(&self.copy);
         let (full, mut was_full) = oneshot::channel();
         let chunks = move || {
@@ -165,14 +129,14 @@ impl<R: StoreReader> Backups<R> {
         begun.map_err(|error| {
             was_full
                 .try_recv()
-                .map_or(error.into(), |what| BackupRefused::Full(what).into())
+                .map_or(error.into(), BackupRefused::Full)
         })
     }
 
     /// Waits until the counter has every batch that any peer had after the barriers. A coordinator
     /// that does not list this counter may have acknowledged batches without publishing them to
     /// this counter's queue, and a queue may have lost its last batches.
-    async fn get_what_peers_have(&self, barriers: &[BatchId]) -> Result<(), Refusal> {
+    async fn get_what_peers_have(&self, barriers: &[BatchId]) -> Result<(), BackupRefused> {
         let after = ReadRequirement {
             barriers: barriers.to_vec(),
             wait: PEER_TIMEOUT,
@@ -190,14 +154,14 @@ impl<R: StoreReader> Backups<R> {
                 let why = format!(
                     "the comparison with another counter failed: {error}; run the command again"
                 );
-                Refusal::not_complete(BackupObstacle::Outage, why)
+                BackupRefused::NotComplete(BackupObstacle::Outage, why)
             })?;
             let compared = compared.unwrap_or_default();
             doubt.take_if(|_| compared.is_full() && (self.distrust)(peer.name()).is_none());
             batches.union_with(&compared.covered);
         }
         if let Some(why) = doubt {
-            return Err(Refusal::not_complete(BackupObstacle::Unready, why));
+            return Err(BackupRefused::NotComplete(BackupObstacle::Unready, why));
         }
         let all = ReadRequirement {
             batches,
@@ -205,7 +169,7 @@ impl<R: StoreReader> Backups<R> {
             cold: ColdEpochs::Digest,
             ..ReadRequirement::default()
         };
-        if self.counter.coverage(&all).await?.has_batches() {
+        if self.counter.coverage(&all).await?.has_batches {
             Ok(())
         } else {
             let why = format!(
@@ -213,15 +177,15 @@ impl<R: StoreReader> Backups<R> {
                  command again",
                 self.counter.name()
             );
-            Err(Refusal::not_complete(BackupObstacle::Outage, why))
+            Err(BackupRefused::NotComplete(BackupObstacle::Outage, why))
         }
     }
 
-    async fn check_complete(&self) -> Result<(), Refusal> {
+    async fn check_complete(&self) -> Result<(), BackupRefused> {
         let (name, status) = (self.counter.name(), self.counter.status().await?);
         if let Some(problem) = status.problem.as_ref().filter(|_| !self.is_alone) {
             let why = format!("the counter {name} takes nothing from its queue: {problem}");
-            return Err(Refusal::not_complete(BackupObstacle::Lasting, why));
+            return Err(BackupRefused::NotComplete(BackupObstacle::Lasting, why));
         }
         if status.is_whole() {
             return Ok(());
@@ -241,7 +205,7 @@ impl<R: StoreReader> Backups<R> {
             BackupObstacle::Unready
         };
         let why = format!("the counter {name} may lack items{why}; {advice}");
-        Err(Refusal::not_complete(obstacle, why))
+        Err(BackupRefused::NotComplete(obstacle, why))
     }
 
     /// The names of the peers that have everything.
@@ -256,14 +220,6 @@ impl<R: StoreReader> Backups<R> {
 
 impl<R: StoreReader> BackupSource for Backups<R> {
     fn backup(&self, has: Vec<String>) -> BoxFuture<'_, Result<SnapshotStream, BackupRefused>> {
-        self.begin(has).map_err(|refusal| refusal.refused).boxed()
-    }
-
-    fn backup_or_obstacle(
-        &self,
-        has: Vec<String>,
-    ) -> BoxFuture<'_, Result<SnapshotStream, (BackupRefused, Option<BackupObstacle>)>> {
-        let parts = |refusal: Refusal| (refusal.refused, refusal.obstacle);
-        self.begin(has).map_err(parts).boxed()
+        self.begin(has).boxed()
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::LocalCounter;
 use headcount_log::Log;
-use headcount_model::{BarrierEpochs, Batch, BatchId, Partitioning};
+use headcount_replication::{BarrierEpochs, Batch, BatchId};
 use headcount_runtime::clock;
 use headcount_store::StoreReader;
 
@@ -30,7 +30,6 @@ pub struct Barriers<R, L> {
     own: LocalCounter<R>,
     log: L,
     epochs: BarrierEpochs,
-    partitioning: Partitioning,
     timeout: Duration,
 }
 
@@ -41,18 +40,11 @@ pub struct NoBarrier;
 
 impl<R: StoreReader, L: Log> Barriers<R, L> {
     /// The barriers of the counter `own`, which are appended to `log`, each under one of `epochs`.
-    #[must_use]
-    pub fn new(
-        own: LocalCounter<R>,
-        log: L,
-        epochs: BarrierEpochs,
-        partitioning: Partitioning,
-    ) -> Self {
+    pub fn new(own: LocalCounter<R>, log: L, epochs: BarrierEpochs) -> Self {
         Self {
             own,
             log,
             epochs,
-            partitioning,
             timeout: BARRIER_TIMEOUT,
         }
     }
@@ -63,9 +55,9 @@ impl<R: StoreReader, L: Log> Barriers<R, L> {
         Self { timeout, ..self }
     }
 
-    /// Appends a barrier to each partition and waits for the barriers to pass through this
-    /// counter's queue. Keeps sending new barriers, in case the queue was created or purged in the
-    /// meantime.
+    /// Appends a barrier and waits for it to pass through this counter's queue. Keeps sending new
+    /// barriers, in case the queue was created or purged in the meantime. Returns the barriers that
+    /// a peer must have passed too.
     ///
     /// # Errors
     /// No barrier passed in time.
@@ -75,7 +67,7 @@ impl<R: StoreReader, L: Log> Barriers<R, L> {
         while Instant::now() < deadline {
             let until = deadline.min(Instant::now() + pause);
             match tokio::time::timeout_at(until, self.append()).await {
-                Ok(appended) => sent.push(appended?),
+                Ok(appended) => sent.push(vec![appended?]),
                 // The broker is slow. It may still confirm this barrier, and the next waits behind
                 // it.
                 Err(_) if sent.is_empty() => {
@@ -100,19 +92,13 @@ impl<R: StoreReader, L: Log> Barriers<R, L> {
         Err(NoBarrier)
     }
 
-    /// Appends a barrier to each partition.
-    async fn append(&self) -> Result<Vec<BatchId>, NoBarrier> {
-        let epoch = self.epochs.draw();
-        let barrier = |partition| BatchId {
-            partition,
-            epoch,
+    async fn append(&self) -> Result<BatchId, NoBarrier> {
+        let id = BatchId {
+            epoch: self.epochs.draw(),
             sequence: 1,
         };
-        let barriers: Vec<BatchId> = self.partitioning.all().map(barrier).collect();
-        for &id in &barriers {
-            let batch = Arc::new(Batch::new(id, clock::now_ms(), Vec::new()));
-            self.log.append(batch).await.map_err(|_| NoBarrier)?;
-        }
-        Ok(barriers)
+        let batch = Arc::new(Batch::new(id, clock::now_ms(), Vec::new()));
+        self.log.append(batch).await.map_err(|_| NoBarrier)?;
+        Ok(id)
     }
 }

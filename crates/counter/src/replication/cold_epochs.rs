@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::LocalCounter;
 use crate::catch_up::Holding;
-use headcount_model::Requirement;
+use headcount_replication::Requirement;
 use headcount_rpc::{
     ColdEpochs, ColdPages, Coverage, PAGE_EPOCHS_MAX, QueryError, ReadRequirement, Replica,
 };
@@ -64,7 +64,7 @@ impl<R: StoreReader> LocalCounter<R> {
         let (after, limit) = match asked {
             ColdEpochs::Digest | ColdEpochs::Omitted => return Ok(()),
             ColdEpochs::Named => (None, usize::MAX),
-            ColdEpochs::Page(after) => (after.as_deref().copied(), PAGE_EPOCHS_MAX),
+            ColdEpochs::Page(after) => (after.as_deref().map(|(_, epoch)| *epoch), PAGE_EPOCHS_MAX),
         };
         let position = self.position();
         if position.cold().as_ref() != coverage.cold.as_deref() {
@@ -134,14 +134,12 @@ mod tests {
     use super::*;
     use crate::{CounterTask, Handover, NotHandedOver};
     use headcount_log::{LocalLog, Log, local};
-    use headcount_model::{
-        Batch, BatchId, CounterName, Epoch, ItemHash, Partition, Partitioning, Position,
-        TenantItems, TenantName,
-    };
+    use headcount_model::{ItemHash, TenantItems, TenantName};
+    use headcount_replication::{Batch, BatchId, CounterName, Epoch, Position};
     use headcount_rpc::Peer;
+    use headcount_store::Store;
     use headcount_store::disk::sim_disk::SimDisk;
     use headcount_store::disk::{DiskOptions, DiskReader};
-    use headcount_store::{Store, StoreShape};
 
     /// More than one page.
     const EPOCHS: u128 = PAGE_EPOCHS_MAX as u128 + 100;
@@ -150,7 +148,6 @@ mod tests {
 
     fn id(epoch: u128, sequence: u64) -> BatchId {
         BatchId {
-            partition: Partition(0),
             epoch: Epoch(epoch),
             sequence,
         }
@@ -158,14 +155,11 @@ mod tests {
 
     /// A counter with one batch of each of many epochs, and a second one of `longer`. All are cold.
     fn start(longer: &[u128]) -> (LocalLog, LocalCounter<DiskReader>) {
-        let partitioning = Partitioning::SINGLE;
         let options = DiskOptions {
             memory_bytes_max: 1 << 16,
             ..DiskOptions::default()
         };
-        let mut store = SimDisk::default()
-            .open(StoreShape { partitioning }, options)
-            .expect("opened");
+        let mut store = SimDisk::default().open(options).expect("opened");
         let mut position = Position::default();
         (0..EPOCHS).for_each(|epoch| position.record(id(epoch, 1), 0));
         longer
@@ -196,7 +190,7 @@ mod tests {
 
     fn batches(epoch: u128, last: u64) -> Requirement {
         let mut batches = Requirement::default();
-        batches.add(Partition(0), Epoch(epoch), last);
+        batches.add(Epoch(epoch), last);
         batches
     }
 

@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use super::barriers::NoBarrier;
 use crate::{LocalCounter, PassBarriers, Peers};
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 use headcount_rpc::{ColdEpochs, PAGE_EPOCHS_MAX, QueryError, ReadRequirement, Replica, Revision};
 use headcount_store::{StoreReader, StoredPosition};
 
@@ -54,7 +54,6 @@ pub enum NotHandedOver {
 
 impl<R: StoreReader> Handover<R> {
     /// The handover of `own`. `pass_barriers` passes barriers through its queue.
-    #[must_use]
     pub fn new(own: LocalCounter<R>, pass_barriers: PassBarriers, peers: Peers) -> Self {
         Self {
             own,
@@ -68,15 +67,6 @@ impl<R: StoreReader> Handover<R> {
     #[cfg(test)]
     pub(crate) fn within(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
-    }
-
-    /// Does the same as [`verify`](Self::verify). The flag is ignored.
-    ///
-    /// # Errors
-    /// The same as for `verify`.
-    #[deprecated(note = "use `verify`")]
-    pub async fn check(&self, successors: &[CounterName], _: bool) -> Result<(), NotHandedOver> {
-        self.verify(successors).await
     }
 
     /// Checks that `successors` have everything that the replica has, and everything that was in
@@ -125,7 +115,7 @@ impl<R: StoreReader> Handover<R> {
         loop {
             let coverage = peer.coverage(&part).await?;
             let continues = |before: Revision| before.leads_to(coverage.revision());
-            if !coverage.has_batches() || !part.since.is_none_or(continues) {
+            if !coverage.has_batches || !part.since.is_none_or(continues) {
                 return Ok(false);
             }
             part.since = Some(coverage.revision());

@@ -10,10 +10,8 @@ use std::fmt;
 
 use super::snapshot_keys::Keys;
 use headcount_model::plural::counted;
-use headcount_model::{
-    ErasedTenants, GroupKind, GroupName, Horizon, Lineage, Partition, Position, RESTORED_EPOCH,
-    TenantName, Version,
-};
+use headcount_model::{ErasedTenants, GroupKind, GroupName, Horizon, TenantName, Version};
+use headcount_replication::{Lineage, Position, RESTORED_EPOCH};
 use headcount_rpc::{Peer, QueryError, erased_tenants};
 
 /// The most tenants that are named for one kind of harm.
@@ -74,7 +72,7 @@ struct Comparison {
 
 /// Whether a store has applied every batch of the `other` that carries data.
 fn covers(position: &Position, other: &Position) -> bool {
-    position.covers(&other.without_history_marks().requirement(), Partition(0))
+    position.covers(&other.without_history_marks().requirement())
 }
 
 /// Whether two versions are the same in a common meter, once they have become stubs.
@@ -84,7 +82,6 @@ fn are_same_stub(one: &Version, other: &Version, horizon: Horizon) -> bool {
 
 impl MergeHarm {
     /// Whether the merge only adds what is new.
-    #[must_use]
     pub fn is_none(&self) -> bool {
         !self.is_fork && !self.raises_horizon && self.harms.is_empty()
     }
@@ -151,7 +148,7 @@ impl MergeHarm {
         let (theirs, mut live) = Keys::open(peer).await?;
         let lineage = Lineage::of(&ours, &theirs);
         // Only a standalone service reopens names, so this matters only in a restored cluster.
-        let was_restored = theirs.get(Partition(0), RESTORED_EPOCH).is_some();
+        let was_restored = theirs.get(RESTORED_EPOCH).is_some();
         let mut found = Self::default();
         if !covers(&theirs, &ours) {
             found.add_all(Self::of_voids(&mut own, &mut live).await?);
@@ -369,11 +366,10 @@ mod tests {
 
     use super::*;
     use crate::CounterTask;
-    use headcount_model::{
-        BatchId, Epoch, ItemHash, Mark, Partitioning, Quarter, TenantItems, history_mark,
-    };
+    use headcount_model::{ItemHash, Partitioning, Quarter, TenantItems};
+    use headcount_replication::{BatchId, Epoch, Mark, history_mark};
+    use headcount_store::Store;
     use headcount_store::memory::MemoryStore;
-    use headcount_store::{Store, StoreShape};
 
     fn name(text: &str) -> TenantName {
         TenantName::new(text).expect("valid")
@@ -404,15 +400,10 @@ mod tests {
 
     /// A counter with these keys, and with the first batch of each of these epochs.
     fn counter(epochs: &[Epoch], items: &[TenantItems]) -> impl Peer + use<> {
-        let partitioning = Partitioning::SINGLE;
-        let (mut store, partition) = (MemoryStore::new(StoreShape { partitioning }), Partition(0));
-        store.insert_all(partition, items, None).expect("inserted");
+        let mut store = MemoryStore::default();
+        store.insert_all(items, None).expect("inserted");
         for &epoch in epochs {
-            let id = BatchId {
-                partition,
-                epoch,
-                sequence: 1,
-            };
+            let id = BatchId { epoch, sequence: 1 };
             let mark = history_mark(epoch, Mark::Held).checksum();
             let is_mark = [RESTORED_EPOCH, RESTORE].contains(&epoch);
             store.record(id, if is_mark { mark } else { 0 });

@@ -89,14 +89,10 @@ mod tests {
     use crate::CounterTask;
     use crate::snapshot::{Part, SnapshotDecoder};
     use headcount_log::local;
-    use headcount_model::{
-        ItemHash, KeptGeneration, Partition, PartitionCounts, Partitioning, TenantName, TenantRange,
-    };
+    use headcount_model::{ItemHash, TenantName, TenantRange};
     use headcount_store::memory::MemoryStore;
     use headcount_store::usage::{Scan, UsageOf};
-    use headcount_store::{
-        CommittedState, PendingRead, Snapshot, Store, StoreShape, StoreStats, TenantCounts,
-    };
+    use headcount_store::{CommittedState, PendingRead, Snapshot, Store, TenantCount};
 
     /// A reader that counts the keys it has read.
     #[derive(Clone)]
@@ -106,6 +102,8 @@ mod tests {
     }
 
     impl<R: StoreReader> StoreReader for Counting<R> {
+        crate::test_reader::delegate_to!(inside);
+
         fn committed(&self) -> RwLockReadGuard<'_, CommittedState> {
             self.inside.committed()
         }
@@ -123,7 +121,7 @@ mod tests {
             &self,
             committed: &RwLockReadGuard<'_, CommittedState>,
             tenants: &[TenantName],
-        ) -> PendingRead<Vec<PartitionCounts>> {
+        ) -> PendingRead<Vec<u64>> {
             self.inside.counts(committed, tenants)
         }
 
@@ -131,7 +129,7 @@ mod tests {
             &self,
             committed: &RwLockReadGuard<'_, CommittedState>,
             range: &TenantRange,
-        ) -> PendingRead<Vec<TenantCounts>> {
+        ) -> PendingRead<Vec<TenantCount>> {
             self.inside.list(committed, range)
         }
 
@@ -155,29 +153,17 @@ mod tests {
                 ..snapshot
             })
         }
-
-        fn generation(&self) -> Option<KeptGeneration> {
-            self.inside.generation()
-        }
-
-        fn stats(&self) -> StoreStats {
-            self.inside.stats()
-        }
     }
 
     const ITEMS: usize = 200_000;
 
     fn counter() -> (LocalCounter<impl StoreReader>, Arc<AtomicUsize>) {
-        let mut store = MemoryStore::new(StoreShape {
-            partitioning: Partitioning::SINGLE,
-        });
+        let mut store = MemoryStore::default();
         let hashes: Vec<_> = (0..ITEMS)
             .map(|id| ItemHash::of_id(&id.to_string()))
             .collect();
         let tenant = TenantName::new("t").expect("valid");
-        store
-            .insert(Partition(0), &tenant, &hashes)
-            .expect("inserted");
+        store.insert(&tenant, &hashes).expect("inserted");
         store.commit().expect("commits");
         let read = Arc::<AtomicUsize>::default();
         let reader = Counting {

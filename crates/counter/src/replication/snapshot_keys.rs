@@ -8,9 +8,8 @@ use futures_util::StreamExt;
 
 use super::anti_entropy::AntiEntropyOptions;
 use crate::snapshot::{Part, SnapshotDecoder, SnapshotError};
-use headcount_model::{
-    ErasedTenants, GroupName, Horizon, ItemHash, Position, TenantName, Version, Versions,
-};
+use headcount_model::{ErasedTenants, GroupName, Horizon, ItemHash, TenantName, Version, Versions};
+use headcount_replication::Position;
 use headcount_rpc::{Peer, QueryError, SnapshotStream};
 
 /// The keys of a snapshot, ascending.

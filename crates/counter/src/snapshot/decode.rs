@@ -12,10 +12,8 @@ use super::{
     POSITION_BYTES_MAX, PREAMBLE_BYTES, Part, RANGES_MAX, SnapshotError, VERSION, VERSION_DATED,
     VERSION_DELETIONS, VERSION_EXTENDED, VERSION_HORIZON, VERSION_READINGS,
 };
-use headcount_model::{
-    Epoch, EpochPosition, Fields, GroupKind, GroupName, ItemHash, Partition, Partitioning,
-    Position, Sequence, Sequences,
-};
+use headcount_model::{Fields, GroupKind, GroupName, ItemHash, SolePartition};
+use headcount_replication::{Epoch, EpochPosition, Position, Sequence, Sequences};
 
 /// Decodes the bytes of a snapshot, pushed in pieces of any size, into its parts.
 ///
@@ -218,11 +216,8 @@ impl SnapshotDecoder {
         if let Stage::Position(decoder) = &mut self.stage
             && decoder.entries_left == 0
         {
-            let (partitioning, position) = decoder.take();
-            self.parts.push_back(Part::Head {
-                partitioning,
-                position,
-            });
+            let position = std::mem::take(&mut decoder.position);
+            self.parts.push_back(Part::Head { position });
             self.stage = Stage::Keys;
         }
     }
@@ -275,7 +270,6 @@ impl SnapshotDecoder {
 
 /// Collects the entries of the position.
 struct PositionDecoder {
-    partitioning: Partitioning,
     entries_left: u32,
     bytes: usize,
     position: Position,
@@ -286,18 +280,19 @@ struct PositionDecoder {
 /// The fields that all entries of one epoch share.
 #[derive(PartialEq, Eq)]
 struct Entry {
-    of: (Partition, Epoch),
+    of: Epoch,
     prefix: Sequence,
     last_checksum: u32,
 }
 
 impl PositionDecoder {
     fn new(fields: &mut Fields<'_>) -> Result<Self, SnapshotError> {
-        let partitions = u16::from_le_bytes(fields.take()?);
+        if u16::from_le_bytes(fields.take()?) != SolePartition::COUNT {
+            return Err(SnapshotError::Malformed(
+                "the number of partitions is not 1",
+            ));
+        }
         Ok(Self {
-            partitioning: Partitioning::new(partitions).ok_or(SnapshotError::Malformed(
-                "the number of partitions is invalid",
-            ))?,
             entries_left: u32::from_le_bytes(fields.take()?),
             bytes: 0,
             position: Position::default(),
@@ -329,14 +324,14 @@ impl PositionDecoder {
     }
 
     fn read_entry(&mut self, fields: &mut Fields<'_>) -> Result<(), SnapshotError> {
-        let partition = Partition(u16::from_le_bytes(fields.take()?));
+        let partition = u16::from_le_bytes(fields.take()?);
         let entry = Entry {
-            of: (partition, Epoch(u128::from_le_bytes(fields.take()?))),
+            of: Epoch(u128::from_le_bytes(fields.take()?)),
             prefix: u64::from_le_bytes(fields.take()?),
             last_checksum: u32::from_le_bytes(fields.take()?),
         };
         let count = u32::from_le_bytes(fields.take()?) as usize;
-        if count > RANGES_MAX || partition.0 >= self.partitioning.count() {
+        if count > RANGES_MAX || partition != SolePartition::NUMBER {
             return Err(SnapshotError::Malformed(
                 "the position has an invalid entry",
             ));
@@ -375,13 +370,8 @@ impl PositionDecoder {
                 sequences,
                 last_checksum: entry.last_checksum,
             };
-            let (partition, epoch) = entry.of;
-            self.position.set(partition, epoch, part);
+            self.position.set(entry.of, part);
         }
         Ok(())
-    }
-
-    fn take(&mut self) -> (Partitioning, Position) {
-        (self.partitioning, std::mem::take(&mut self.position))
     }
 }

@@ -11,8 +11,9 @@ use super::{
     VERSION_READINGS,
 };
 use headcount_model::{
-    EpochKey, EpochPosition, GroupKind, GroupName, ITEM_HASH_BYTES, ItemHash, Sequence, TenantItems,
+    GroupKind, GroupName, ITEM_HASH_BYTES, ItemHash, SolePartition, TenantItems,
 };
+use headcount_replication::{Epoch, EpochPosition, Sequence};
 use headcount_store::{AllItems, CommittedState, ReadEpoch, Snapshot, StoreError, StoredPosition};
 
 /// Bytes of an entry of the position before its ranges.
@@ -52,7 +53,6 @@ enum Stage {
 
 impl SnapshotEncoder {
     /// An encoder of `snapshot`.
-    #[must_use]
     pub fn new(snapshot: Snapshot) -> Self {
         let Snapshot {
             committed,
@@ -78,7 +78,7 @@ impl SnapshotEncoder {
 
     fn head(&mut self) -> Vec<u8> {
         let mut content = vec![KIND_HEAD];
-        content.extend_from_slice(&self.committed.partitioning().count().to_le_bytes());
+        content.extend_from_slice(&SolePartition::COUNT.to_le_bytes());
         content.extend_from_slice(&(entries(self.committed.position()) as u32).to_le_bytes());
         let mut out = MAGIC.to_vec();
         let version = match self.committed.sightings() {
@@ -265,11 +265,11 @@ fn ranges_of(part: &EpochPosition, first: usize) -> &[(Sequence, Sequence)] {
 
 fn put_entry(
     out: &mut Vec<u8>,
-    (partition, epoch): EpochKey,
+    epoch: Epoch,
     part: &EpochPosition,
     ranges: &[(Sequence, Sequence)],
 ) {
-    out.extend_from_slice(&partition.0.to_le_bytes());
+    out.extend_from_slice(&SolePartition::NUMBER.to_le_bytes());
     out.extend_from_slice(&epoch.0.to_le_bytes());
     out.extend_from_slice(&part.sequences.prefix().to_le_bytes());
     out.extend_from_slice(&part.last_checksum.to_le_bytes());

@@ -20,9 +20,9 @@
 //! | length of its content, 1 to 131,072 | 4 |
 //! | CRC-32 (IEEE) of the frame's number (u64, from 0), the length and the content | 4 |
 //! | content: its kind (1 head, 2 position, 3 keys, 4 end), then by kind: | 1 |
-//! | head: number of partitions | 2 |
+//! | head: number of partitions, always 1 | 2 |
 //! | … number of entries of the position | 4 |
-//! | position: entries, at least 1, ascending by partition and epoch: partition | 2 |
+//! | position: entries, at least 1, ascending by epoch: partition, always 0 | 2 |
 //! | … epoch | 16 |
 //! | … contiguous prefix of its sequences | 8 |
 //! | … checksum of its last batch | 4 |
@@ -52,7 +52,8 @@ pub use encode::SnapshotEncoder;
 
 use thiserror::Error;
 
-use headcount_model::{GroupName, ItemHash, Malformed, Partitioning, Position};
+use headcount_model::{GroupName, ItemHash, Malformed};
+use headcount_replication::Position;
 
 const MAGIC: [u8; 4] = *b"HCSN";
 const VERSION: u32 = 1;
@@ -76,7 +77,7 @@ pub const FRAME_BYTES_MAX: usize = 128 * 1024;
 /// Maximum ranges of one entry, so that every entry fits into a frame.
 const RANGES_MAX: usize = 1024;
 /// Maximum bytes of position frames that a decoder accepts: room for 31 million epochs.
-pub const POSITION_BYTES_MAX: usize = 1 << 30;
+pub(crate) const POSITION_BYTES_MAX: usize = 1 << 30;
 
 const KIND_HEAD: u8 = 1;
 const KIND_POSITION: u8 = 2;
@@ -88,8 +89,6 @@ const KIND_END: u8 = 4;
 pub enum Part {
     /// Metadata of the snapshot.
     Head {
-        /// The partitioning of its keys.
-        partitioning: Partitioning,
         /// The position: the batches that its keys include.
         position: Position,
     },

@@ -9,30 +9,20 @@ use proptest::prelude::*;
 use super::encode::checksum;
 use super::*;
 use crate::task::control::SnapshotCollector;
-use headcount_model::{
-    Epoch, EpochPosition, ItemHash, Partition, SEQUENCE_MAX, Sequences, TenantItems,
-};
+use headcount_model::{ItemHash, TenantItems};
+use headcount_replication::{Epoch, EpochPosition, SEQUENCE_MAX, Sequences};
 use headcount_store::memory::MemoryStore;
-use headcount_store::{Snapshot, Store, StoreError, StoreReader, StoreShape};
+use headcount_store::{Snapshot, Store, StoreError, StoreReader};
 
 type Items = BTreeMap<String, Vec<ItemHash>>;
-
-fn partitioning() -> Partitioning {
-    Partitioning::new(2).expect("valid")
-}
 
 /// A snapshot of `items` with a position of `epochs`: the epoch, its prefix and its number of
 /// holes.
 fn snapshot(items: &Items, epochs: &[(u128, u64, u64)]) -> Snapshot {
-    let shape = StoreShape {
-        partitioning: partitioning(),
-    };
-    let mut store = MemoryStore::new(shape);
+    let mut store = MemoryStore::default();
     for (name, hashes) in items {
         let group = GroupName::new(name).expect("valid");
-        store
-            .insert(Partition(0), &group, hashes)
-            .expect("inserted");
+        store.insert(&group, hashes).expect("inserted");
     }
     let mut position = Position::default();
     for &(epoch, prefix, holes) in epochs {
@@ -41,7 +31,7 @@ fn snapshot(items: &Items, epochs: &[(u128, u64, u64)]) -> Snapshot {
             sequences: Sequences::from_parts(prefix, ranges.collect()).expect("valid"),
             last_checksum: epoch as u32,
         };
-        position.set(Partition(epoch as u16 % 2), Epoch(epoch), part);
+        position.set(Epoch(epoch), part);
     }
     store.begin_ingest().expect("begun");
     store.finish_ingest(&position, true).expect("finished");
@@ -93,14 +83,9 @@ fn decode(bytes: &[u8], piece: usize) -> Result<Vec<Part>, SnapshotError> {
 fn gather(parts: Vec<Part>) -> (Position, Items) {
     let mut items = Items::new();
     let mut parts = parts.into_iter();
-    let Some(Part::Head {
-        partitioning: its,
-        position,
-    }) = parts.next()
-    else {
+    let Some(Part::Head { position }) = parts.next() else {
         panic!("no head");
     };
-    assert_eq!(its, partitioning());
     let mut ended = false;
     for part in parts {
         assert!(!ended, "nothing follows the end");

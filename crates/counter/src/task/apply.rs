@@ -7,9 +7,10 @@
 use std::collections::HashMap;
 
 use headcount_model::{
-    Acceptance, Batch, BatchId, GroupKind, GroupName, ItemHash, MissedReading, NewBits, NewItems,
-    TenantItems, Verdict, first_kind, item_count,
+    GroupKind, GroupName, ItemHash, MissedReading, NewBits, NewItems, TenantItems, first_kind,
+    item_count,
 };
+use headcount_replication::{Acceptance, Batch, BatchId, Verdict};
 use headcount_store::{Store, StoreError};
 
 /// The outcome of applying a batch.
@@ -61,7 +62,7 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
         return Ok((Applied::Skipped, new));
     }
     if let Some(acceptance) = batch.acceptance() {
-        accept(store, id, acceptance);
+        accept(store, acceptance);
     }
     if verdict == Verdict::New {
         store.record(id, batch.checksum());
@@ -114,43 +115,41 @@ fn insert(
     batch: &Batch,
     marks: Option<&mut NewBits>,
 ) -> Result<(u64, u64), StoreError> {
-    let (partition, groups) = (batch.id().partition, batch.tenants());
+    let groups = batch.tenants();
     if first_kind(groups) == GroupKind::Ids {
-        return Ok((store.insert_all(partition, groups, marks)?, 0));
+        return Ok((store.insert_all(groups, marks)?, 0));
     }
     let (back, added) = split(batch);
     let mut others = 0;
     // Deletions go first, so that the items they delete are not reported as new.
     if !back.is_empty() {
-        others += store.insert_all(partition, back, None)?;
+        others += store.insert_all(back, None)?;
         let voids = back.iter().filter(|group| group.kind().needs_id());
-        others += store.insert_all(partition, &ids_of(voids), None)?;
+        others += store.insert_all(&ids_of(voids), None)?;
     }
     // New items are flagged by batch index, so the deletions stay in the list as placeholders.
     let mut ids = back.to_vec();
     ids.extend(ids_of(added));
-    let new = store.insert_all(partition, &ids, marks)?;
+    let new = store.insert_all(&ids, marks)?;
     let dated = added.partition_point(|group| match group.kind() {
         GroupKind::Sightings | GroupKind::ReadingIds | GroupKind::Readings => true,
         GroupKind::Ids | GroupKind::Voids | GroupKind::Mark | GroupKind::Horizon => false,
     });
-    Ok((
-        new,
-        others + store.insert_all(partition, &added[..dated], None)?,
-    ))
+    Ok((new, others + store.insert_all(&added[..dated], None)?))
 }
 
 /// The id key for each key in `groups`, in the same order.
 fn ids_of<'g>(groups: impl IntoIterator<Item = &'g TenantItems>) -> Vec<TenantItems> {
     let mut ids: Vec<TenantItems> = Vec::new();
+    let mut previous = None;
     for items in groups {
-        let group = items.tenant.ids();
+        // Each reading has a group, so naming the ids of each would cost more than this comparison.
+        let own = (items.kind(), items.tenant.tenant().as_str());
+        let is_alike = previous.replace(own) == Some(own);
         match ids.last_mut() {
-            Some(last) if last.tenant == group => {
-                last.hashes.extend_from_slice(&items.hashes);
-            }
+            Some(last) if is_alike => last.hashes.extend(items.hashes.iter().copied()),
             _ => ids.push(TenantItems {
-                tenant: group,
+                tenant: items.tenant.ids(),
                 hashes: items.hashes.clone(),
             }),
         }
@@ -160,14 +159,10 @@ fn ids_of<'g>(groups: impl IntoIterator<Item = &'g TenantItems>) -> Vec<TenantIt
 
 /// Records accepted losses as applied, so that nothing waits for them. The counter's task decides
 /// whether the counter becomes complete, since it knows what was lost and when.
-fn accept(store: &mut impl Store, id: BatchId, acceptance: &Acceptance) {
+fn accept(store: &mut impl Store, acceptance: &Acceptance) {
     for &(epoch, first, last) in &acceptance.losses {
         for sequence in first..=last {
-            let lost = BatchId {
-                partition: id.partition,
-                epoch,
-                sequence,
-            };
+            let lost = BatchId { epoch, sequence };
             if store.judge(lost, LOST) == Verdict::New {
                 store.record(lost, LOST);
             }
@@ -186,12 +181,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use headcount_model::{
-        BatchId, Completes, Epoch, ItemHash, Partition, Partitioning, Requirement, TenantItems,
-        TenantName,
-    };
+    use headcount_model::{ItemHash, Partitioning, TenantItems, TenantName};
+    use headcount_replication::Sequences;
+    use headcount_replication::{BatchId, Completes, Epoch, Requirement};
+    use headcount_store::StoreReader;
     use headcount_store::memory::MemoryStore;
-    use headcount_store::{StoreReader, StoreShape};
 
     type Posted = Vec<(u8, u16)>;
 
@@ -203,7 +197,6 @@ mod tests {
             hashes: [ItemHash::of_id(&id.to_string())].into(),
         });
         let id = BatchId {
-            partition: Partition(0),
             epoch: Epoch(epoch),
             sequence,
         };
@@ -211,9 +204,7 @@ mod tests {
     }
 
     fn store() -> MemoryStore {
-        MemoryStore::new(StoreShape {
-            partitioning: Partitioning::SINGLE,
-        })
+        MemoryStore::default()
     }
 
     proptest! {
@@ -273,10 +264,10 @@ mod tests {
                 let id = batch.id();
                 let mut single = Requirement::default();
                 let ranges = vec![(id.sequence, id.sequence)];
-                let sequences = headcount_model::Sequences::from_parts(0, ranges);
-                let sequences = sequences.unwrap_or_else(|| headcount_model::Sequences::up_to(1));
-                single.add_all(id.partition, id.epoch, &sequences);
-                let covers = reader.committed().position().live().covers(&single, Partition(0));
+                let sequences = Sequences::from_parts(0, ranges);
+                let sequences = sequences.unwrap_or_else(|| Sequences::up_to(1));
+                single.add_all(id.epoch, &sequences);
+                let covers = reader.committed().position().live().covers(&single);
                 prop_assert_eq!(covers, seen.contains(&id));
             }
         }
@@ -288,7 +279,6 @@ mod tests {
         apply(&mut store, &batch(1, 5, &vec![(0, 1)])).expect("applies");
         let losses = vec![(Epoch(1), 1, 4)];
         let id = BatchId {
-            partition: Partition(0),
             epoch: Epoch(2),
             sequence: 1,
         };

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use headcount_model::Epoch;
+use headcount_replication::Epoch;
 
 /// A counter that waits this long for a delivery has no prefetched batches. Shorter waits also
 /// occur during a backlog, while a batch is decoded.

@@ -12,13 +12,11 @@ use headcount_log::{
     Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag, LocalDeliveries, LocalLog, Log,
     local,
 };
-use headcount_model::{
-    Batch, BatchId, Epoch, Generation, ItemHash, KeptGeneration, Partition, Partitioning, Sequence,
-    TenantItems, TenantName,
-};
+use headcount_model::{ItemHash, TenantItems, TenantName};
+use headcount_replication::{Batch, BatchId, Epoch, Generation, KeptGeneration, Sequence};
 use headcount_rpc::{Answers, CountsQuery, ReadRequirement};
 use headcount_store::memory::{MemoryReader, MemoryStore};
-use headcount_store::{Store, StoreReader, StoreShape};
+use headcount_store::{Store, StoreReader};
 
 const FOR_EVER: Duration = Duration::from_secs(3_600);
 
@@ -43,9 +41,7 @@ impl Deliveries for DelayingLog {
 }
 
 fn start(commit_delay_max: Duration) -> (LocalLog, LocalCounter<MemoryReader>, CounterControl) {
-    let mut store = MemoryStore::new(StoreShape {
-        partitioning: Partitioning::SINGLE,
-    });
+    let mut store = MemoryStore::default();
     store.set_complete(true);
     store.commit().expect("commits");
     let (log, deliveries) = local();
@@ -73,7 +69,6 @@ fn batch(epoch: u128, sequence: Sequence, ids: &[u32]) -> Arc<Batch> {
             .collect(),
     };
     let id = BatchId {
-        partition: Partition(0),
         epoch: Epoch(epoch),
         sequence,
     };
@@ -91,11 +86,11 @@ async fn count(
         wait,
         ..ReadRequirement::default()
     };
-    requirement.batches.add(Partition(0), Epoch(1), sequence);
+    requirement.batches.add(Epoch(1), sequence);
     let query = CountsQuery(Arc::new([tenant()]));
     let counts = counter.read(&query, &requirement).await;
     let counts = counts.expect("answers");
-    (counts.value[0][0], counts.coverage.partitions[0].1)
+    (counts.value.0[0], counts.coverage.has_batches)
 }
 
 async fn soon<T>(what: impl Future<Output = T>) -> T {
@@ -229,9 +224,7 @@ impl Deliveries for Scripted {
 
 /// The state of the store when the last event of `script` is acknowledged.
 async fn when_acknowledged(complete: bool, script: Vec<Delivered>) -> Noted {
-    let mut store = MemoryStore::new(StoreShape {
-        partitioning: Partitioning::SINGLE,
-    });
+    let mut store = MemoryStore::default();
     store.set_complete(complete);
     store.commit().expect("commits");
     let (noted, mut notes) = mpsc::unbounded_channel();
@@ -291,9 +284,7 @@ impl Deliveries for FillingLog {
 
 #[tokio::test]
 async fn a_shorter_delay_applies_to_batches_already_pending() {
-    let store = MemoryStore::new(StoreShape {
-        partitioning: Partitioning::SINGLE,
-    });
+    let store = MemoryStore::default();
     let (log, deliveries) = local();
     let (mut task, _counter) = CounterTask::new("c".into(), 1, store, FillingLog(deliveries, 0));
     let (first, second) = (batch(1, 1, &[1]), batch(2, 1, &[2]));

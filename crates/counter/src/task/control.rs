@@ -11,7 +11,8 @@ use crate::query::erasure::PurgeOf;
 use crate::snapshot::Part;
 use headcount_log::Deliveries;
 use headcount_model::plural::counted;
-use headcount_model::{GroupKind, GroupName, ItemHash, Position};
+use headcount_model::{GroupKind, GroupName, ItemHash};
+use headcount_replication::Position;
 use headcount_store::{Store, StoreError};
 
 /// Items per command while a snapshot is ingested.
@@ -203,10 +204,10 @@ mod tests {
     use super::*;
     use crate::LocalCounter;
     use headcount_log::{Delivered, Delivery, DeliveryError, DeliveryTag};
-    use headcount_model::{Batch, BatchId, Epoch, Partition, Partitioning};
+    use headcount_replication::{Batch, BatchId, Epoch};
     use headcount_rpc::{ReadRequirement, Replica};
+    use headcount_store::StoreReader;
     use headcount_store::memory::{MemoryReader, MemoryStore};
-    use headcount_store::{StoreReader, StoreShape};
 
     const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -240,9 +241,7 @@ mod tests {
 
     impl World {
         fn start() -> Self {
-            let store = MemoryStore::new(StoreShape {
-                partitioning: Partitioning::SINGLE,
-            });
+            let store = MemoryStore::default();
             let (log, deliveries) = mpsc::unbounded_channel();
             let (task, counter) = CounterTask::new("c".into(), 1, store, Sent(deliveries));
             let control = task.control();
@@ -325,7 +324,6 @@ mod tests {
     async fn a_snapshot_does_not_mark_barriers_as_passed() {
         let (peer, own) = (World::start(), World::start());
         let barrier = BatchId {
-            partition: Partition(0),
             epoch: Epoch(1),
             sequence: 1,
         };

@@ -6,17 +6,20 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 
-use super::control::{Command, CounterControl};
+use super::control::{Command, ControlError, CounterControl};
 use crate::query::erasure::BeginPurge;
+use headcount_model::PurgeProgress;
 
 impl CounterControl {
     pub(super) fn into_purger(self) -> BeginPurge {
         Arc::new(move |what| {
             let control = self.clone();
             let begun = async move { control.send(Command::Purge(what)).await };
-            begun
-                .map(|sent| sent.map_err(|why| why.to_string()))
-                .boxed()
+            let failed = |error: ControlError| PurgeProgress {
+                lacks_space: matches!(error, ControlError::Full(_)),
+                ..PurgeProgress::failed(error.to_string())
+            };
+            begun.map(move |sent| sent.map_err(failed)).boxed()
         })
     }
 }

@@ -29,20 +29,12 @@ struct Handoff<S: Store, D: Deliveries> {
     done: oneshot::Sender<Result<Option<CounterTask<S, D>>, CounterError>>,
 }
 
-/// Runs the only counter of a runtime until its log ends.
-///
-/// # Errors
-/// As for [`host_among`].
-pub async fn host<S: Store, D: Deliveries>(task: CounterTask<S, D>) -> Result<(), CounterError> {
-    host_among(task, 1).await
-}
-
 /// Runs a counter until its log ends. `counters` is the number that may commit on this runtime.
 ///
 /// # Errors
 /// If the store fails, the log can't continue, or the thread does not start. Deliveries since the
 /// last commit are not acknowledged.
-pub async fn host_among<S: Store, D: Deliveries>(
+pub async fn host<S: Store, D: Deliveries>(
     mut task: CounterTask<S, D>,
     counters: usize,
 ) -> Result<(), CounterError> {
@@ -188,11 +180,10 @@ mod tests {
     use headcount_log::{
         Delivery, DeliveryError, DeliveryTag, LocalDeliveries, LocalLog, Log, local,
     };
-    use headcount_model::{
-        Batch, BatchId, Epoch, ItemHash, Partition, Partitioning, Sequence, TenantItems, TenantName,
-    };
+    use headcount_model::{ItemHash, TenantItems, TenantName};
+    use headcount_replication::{Batch, BatchId, Epoch, Sequence};
+    use headcount_store::StoreReader;
     use headcount_store::memory::{MemoryReader, MemoryStore};
-    use headcount_store::{StoreReader, StoreShape};
 
     /// Records the thread of each acknowledgement, and holds acknowledgements while `wait` is set.
     struct Watched {
@@ -238,9 +229,7 @@ mod tests {
 
     impl Setting {
         fn start(commit_delay_max: Duration, counters: usize) -> Self {
-            let mut store = MemoryStore::new(StoreShape {
-                partitioning: Partitioning::SINGLE,
-            });
+            let mut store = MemoryStore::default();
             store.set_complete(true);
             store.commit().expect("commits");
             let (log, inside) = local();
@@ -252,7 +241,7 @@ mod tests {
                 commit_delay_max,
             };
             let (task, counter) = CounterTask::new("c".into(), 1, store, deliveries);
-            let ended = tokio::spawn(host_among(task, counters));
+            let ended = tokio::spawn(host(task, counters));
             Self {
                 log,
                 counter,
@@ -282,7 +271,6 @@ mod tests {
             hashes: hashes.collect(),
         };
         let id = BatchId {
-            partition: Partition(0),
             epoch: Epoch(1),
             sequence,
         };

@@ -16,19 +16,16 @@ use crate::{CounterTask, LocalCounter};
 use headcount_log::{
     AppendError, Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag, Log, local,
 };
-use headcount_model::{
-    Batch, BatchId, Epoch, ItemHash, NewBits, NewItems, Partition, Partitioning, TenantItems,
-};
+use headcount_model::{ItemHash, NewBits, NewItems, TenantItems};
+use headcount_replication::{Batch, BatchId, Epoch};
 use headcount_rpc::Replica;
+use headcount_store::Store;
 use headcount_store::memory::{MemoryReader, MemoryStore};
-use headcount_store::{Store, StoreShape};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
 fn store() -> (MemoryStore, Arc<AtomicBool>) {
-    let mut store = MemoryStore::new(StoreShape {
-        partitioning: Partitioning::SINGLE,
-    });
+    let mut store = MemoryStore::default();
     store.set_complete(true);
     store.commit().expect("there is room");
     let fullness = store.fullness();
@@ -37,7 +34,6 @@ fn store() -> (MemoryStore, Arc<AtomicBool>) {
 
 fn id(epoch: u128, sequence: u64) -> BatchId {
     BatchId {
-        partition: Partition(0),
         epoch: Epoch(epoch),
         sequence,
     }

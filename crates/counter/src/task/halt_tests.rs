@@ -12,12 +12,11 @@ use tokio::sync::Notify;
 use super::full_tests::until_problem;
 use crate::{CounterError, CounterTask, LocalCounter};
 use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag};
-use headcount_model::{
-    Batch, BatchId, Epoch, ItemHash, Partition, Partitioning, TenantItems, TenantName,
-};
+use headcount_model::{ItemHash, TenantItems, TenantName};
+use headcount_replication::{Batch, BatchId, Epoch};
 use headcount_rpc::{Answers, CountsQuery, ReadRequirement, Replica};
+use headcount_store::Store;
 use headcount_store::memory::{MemoryReader, MemoryStore};
-use headcount_store::{Store, StoreShape};
 
 type Next = Result<Option<Delivery>, DeliveryError>;
 
@@ -94,7 +93,6 @@ fn batch(sequence: u64) -> Next {
         hashes: [ItemHash::of_id(&sequence.to_string())].into(),
     };
     let id = BatchId {
-        partition: Partition(0),
         epoch: Epoch(1),
         sequence,
     };
@@ -106,9 +104,7 @@ fn batch(sequence: u64) -> Next {
 }
 
 fn task(script: Script) -> (CounterTask<MemoryStore, Script>, LocalCounter<MemoryReader>) {
-    let mut store = MemoryStore::new(StoreShape {
-        partitioning: Partitioning::SINGLE,
-    });
+    let mut store = MemoryStore::default();
     store.set_complete(true);
     store.commit().expect("commits");
     CounterTask::new("c".into(), 1, store, script)
@@ -132,11 +128,11 @@ fn undecodable() -> DeliveryError {
 /// The count, and whether the answer covers everything up to `sequence`.
 pub(crate) async fn count(counter: &LocalCounter<MemoryReader>, sequence: u64) -> (u64, bool) {
     let mut requirement = ReadRequirement::default();
-    requirement.batches.add(Partition(0), Epoch(1), sequence);
+    requirement.batches.add(Epoch(1), sequence);
     let query = CountsQuery(Arc::new([tenant()]));
     let counts = counter.read(&query, &requirement).await;
     let counts = counts.expect("answers");
-    (counts.value[0][0], counts.coverage.partitions[0].1)
+    (counts.value.0[0], counts.coverage.has_batches)
 }
 
 #[tokio::test]

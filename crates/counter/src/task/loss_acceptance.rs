@@ -4,7 +4,7 @@
 //! loss, including a loss that waits for its commit. An old acceptance in the counter's queue, from
 //! before its disk was lost, has no effect.
 
-use headcount_model::{Acceptance, AcceptanceEffect, LossId};
+use headcount_replication::{Acceptance, AcceptanceEffect, LossId};
 use headcount_store::{Store, StoreReader};
 
 /// The identity of this counter.
@@ -65,8 +65,7 @@ impl Own {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headcount_model::{Completes, CounterName, NamedLosses, Partitioning};
-    use headcount_store::StoreShape;
+    use headcount_replication::{Completes, CounterName, NamedLosses};
     use headcount_store::memory::MemoryStore;
 
     const OWN: u64 = 5;
@@ -78,9 +77,7 @@ mod tests {
 
     /// The outcome for a counter with two reported losses that applies this acceptance.
     fn heeded(completes: Completes) -> (AcceptanceEffect, bool) {
-        let mut store = MemoryStore::new(StoreShape {
-            partitioning: Partitioning::SINGLE,
-        });
+        let mut store = MemoryStore::default();
         let own = Own {
             name: "c1".into(),
             life: OWN,

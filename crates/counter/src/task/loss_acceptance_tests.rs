@@ -9,12 +9,10 @@ use tokio::sync::mpsc;
 
 use crate::{CounterTask, LocalCounter};
 use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag};
-use headcount_model::{
-    Acceptance, Batch, BatchId, Completes, CounterName, Epoch, LossId, NamedLosses, Partition,
-    Partitioning,
+use headcount_replication::{
+    Acceptance, Batch, BatchId, Completes, CounterName, Epoch, LossId, NamedLosses,
 };
 use headcount_rpc::{Coverage, ReadRequirement, Replica};
-use headcount_store::StoreShape;
 use headcount_store::memory::{MemoryReader, MemoryStore};
 
 /// A log that delivers what a test sends, and allows any commit delay.
@@ -56,9 +54,7 @@ impl Lost {
             deliveries,
             last: DeliveryTag::default(),
         };
-        let store = MemoryStore::new(StoreShape {
-            partitioning: Partitioning::SINGLE,
-        });
+        let store = MemoryStore::default();
         let (task, counter) = CounterTask::new("c1".into(), life, store, sent);
         tokio::spawn(task.run());
         Self {
@@ -81,7 +77,6 @@ impl Lost {
     async fn coverage(&mut self) -> Coverage {
         self.barriers += 1;
         let barrier = BatchId {
-            partition: Partition(0),
             epoch: Epoch(1_000 + self.barriers),
             sequence: 1,
         };
@@ -102,14 +97,13 @@ impl Lost {
     async fn loss(&mut self) -> Option<LossId> {
         let coverage = self.coverage().await;
         let is_complete = coverage.loss.is_none();
-        assert_eq!(coverage.partitions, [(Partition(0), is_complete)]);
+        assert_eq!(coverage.has_batches, is_complete);
         coverage.loss
     }
 }
 
 fn signature(sequence: u64, loss: LossId) -> Delivered {
     let id = BatchId {
-        partition: Partition(0),
         epoch: Epoch(1),
         sequence,
     };

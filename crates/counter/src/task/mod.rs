@@ -47,8 +47,9 @@ use crate::query::progress::Progress;
 use crate::{Applied, LocalCounter};
 use arrivals::Arrivals;
 use control::{CounterControl, Ordered};
-use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag};
-use headcount_model::{Batch, BatchId, Epoch, TenantItems};
+use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag, LossEvidence};
+use headcount_model::TenantItems;
+use headcount_replication::{Batch, BatchId, Epoch};
 use headcount_store::{Store, StoreError, StoreReader};
 use loss_acceptance::Own;
 use metrics::Metrics;
@@ -118,7 +119,6 @@ pub struct CounterTask<S: Store, D: Deliveries> {
 
 impl<S: Store, D: Deliveries> CounterTask<S, D> {
     /// A counter called `name` in the incarnation `life`, and the handle that answers its queries.
-    #[must_use]
     pub fn new(
         name: String,
         life: u64,
@@ -146,7 +146,6 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
     }
 
     /// The handle that controls the counter while it runs.
-    #[must_use]
     pub fn control(&self) -> CounterControl {
         CounterControl(self.control.clone())
     }
@@ -353,8 +352,8 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
         self.assert_committed();
         self.metrics.committed(&pending);
         for id in &self.recorded {
-            let (partition, epoch, sequence) = (id.partition, id.epoch, id.sequence);
-            tracing::debug!(parent: &span, %partition, %epoch, sequence, "batch committed");
+            let (epoch, sequence) = (id.epoch, id.sequence);
+            tracing::debug!(parent: &span,  %epoch, sequence, "batch committed");
         }
         if let Some(why) = pending.doubt {
             self.progress.doubt(why);
@@ -390,8 +389,8 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
 
 /// Logs why batches may have been lost. A store that never had anything cannot have lost anything.
 #[cold]
-fn log_loss(store: &impl Store, why: &str) {
-    let reader = store.reader();
+fn log_loss(store: &impl Store, why: &LossEvidence) {
+    let (reader, why) = (store.reader(), why.as_str());
     let committed = reader.committed();
     if committed.complete() || !committed.position().is_empty() {
         tracing::error!(
@@ -423,7 +422,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
         let committed = reader.committed();
         let position = committed.position();
         for id in &self.recorded {
-            let is_committed = match position.live().get(id.partition, id.epoch) {
+            let is_committed = match position.live().get(id.epoch) {
                 Some(epoch) => epoch.sequences.contains(id.sequence),
                 None => position.cold().is_some(),
             };
@@ -482,20 +481,16 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headcount_model::{Acceptance, Completes, Partition, Partitioning};
-    use headcount_store::StoreShape;
+    use headcount_replication::{Acceptance, Completes};
     use headcount_store::memory::MemoryStore;
 
     #[test]
     #[should_panic(expected = "must be committed before it is acknowledged")]
     fn an_applied_but_uncommitted_batch_cannot_be_acknowledged() {
-        let store = MemoryStore::new(StoreShape {
-            partitioning: Partitioning::SINGLE,
-        });
+        let store = MemoryStore::default();
         let (_log, deliveries) = headcount_log::local();
         let (mut task, _counter) = CounterTask::new("c".into(), 1, store, deliveries);
         let id = BatchId {
-            partition: Partition(0),
             epoch: Epoch(1),
             sequence: 1,
         };

@@ -5,7 +5,8 @@
 use tokio::time::Instant;
 
 use headcount_log::DeliveryTag;
-use headcount_model::{BatchId, KeptGeneration};
+use headcount_log::LossEvidence;
+use headcount_replication::{BatchId, KeptGeneration};
 
 /// Number of items that makes a commit due, regardless of the delay that the log allows.
 const COMMIT_ITEMS_MAX: usize = 1 << 16;
@@ -26,7 +27,7 @@ pub(crate) struct Pending {
     /// How often the log reported a possible loss.
     pub losses: u64,
     /// Why batches may have been lost, as the log last reported.
-    pub doubt: Option<String>,
+    pub doubt: Option<LossEvidence>,
     pub barriers: Vec<BatchId>,
     /// When the newest batch reached the counter.
     pub arrived_at: Option<Instant>,

@@ -29,36 +29,46 @@ use crate::response::Whole;
 
 type Route = UtoipaMethodRouter<Arc<App>>;
 
-/// Declares an alias of the route of `$original`. The handler's name is the operation id.
-macro_rules! alias {
-    ($method:ident $path:literal, $handler:ident, $module:ident::$original:ident) => {
-        alias_of(
-            routes!($module::$original),
-            $path,
-            stringify!($handler),
-            routing::$method($handler),
-        )
-    };
+/// Declares an alias of the read `$original`, whose path has the parameters `$name`.
+macro_rules! read {
+    ($path:literal, $module:ident::$original:ident($($name:ident),+)) => {{
+        let handler =
+            async |app: State<Arc<App>>, caller: Caller, grant: Grant, mut query: QueryParams| {
+                let names = PathParams(($(query.take($name)?),+));
+                $module::$original(app, caller, grant, names, query).await
+            };
+        let id = concat!(stringify!($original), "_by_query");
+        alias_of(routes!($module::$original), $path, id, routing::get(handler))
+    }};
 }
 
 /// The aliases that need the scope `read`.
 pub(super) fn reads() -> Vec<Route> {
     vec![
-        alias!(get "/tenant/item", get_item_by_query, items::get_item),
-        alias!(get "/tenant/usage", get_usage_by_query, usage::get_usage),
-        alias!(get "/tenant/cohorts", get_cohorts_by_query, cohorts::get_cohorts),
-        alias!(get "/tenant/reading", get_reading_by_query, reading_lookup::get_reading),
-        alias!(get "/tenant/readings", get_readings_by_query, reading_list::get_readings),
-        alias!(get "/tenant/meters", get_meters_by_query, meters::get_meters),
-        alias!(get "/tenant/meter", get_meter_by_query, meters::get_meter),
+        read!("/tenant/item", items::get_item(TENANT, ID)),
+        read!("/tenant/usage", usage::get_usage(TENANT)),
+        read!("/tenant/cohorts", cohorts::get_cohorts(TENANT)),
+        read!("/tenant/reading", reading_lookup::get_reading(TENANT, ID)),
+        read!("/tenant/readings", reading_list::get_readings(TENANT)),
+        read!("/tenant/meters", meters::get_meters(TENANT)),
+        read!("/tenant/meter", meters::get_meter(TENANT, METER)),
     ]
 }
 
 /// The aliases that need the scope `delete`.
 pub(super) fn erasures() -> Vec<Route> {
+    let (erasure, reopening) = (
+        routes!(erasure::erase_tenant),
+        routes!(erasure::reopen_tenant),
+    );
     vec![
-        alias!(delete "/tenant", erase_by_query, erasure::erase_tenant),
-        alias!(post "/tenant/reopen", reopen_by_query, erasure::reopen_tenant),
+        alias_of(erasure, "/tenant", "erase_by_query", routing::delete(erase)),
+        alias_of(
+            reopening,
+            "/tenant/reopen",
+            "reopen_by_query",
+            routing::post(reopen),
+        ),
     ]
 }
 
@@ -96,74 +106,7 @@ fn move_names_to_query(operation: &mut Operation) {
     }
 }
 
-async fn get_item_by_query(
-    app: State<Arc<App>>,
-    caller: Caller,
-    grant: Grant,
-    mut query: QueryParams,
-) -> Result<Whole, Problem> {
-    let names = (query.take(TENANT)?, query.take(ID)?);
-    items::get_item(app, caller, grant, PathParams(names), query).await
-}
-
-async fn get_usage_by_query(
-    app: State<Arc<App>>,
-    caller: Caller,
-    grant: Grant,
-    mut query: QueryParams,
-) -> Result<Whole, Problem> {
-    usage::get_usage(app, caller, grant, PathParams(query.take(TENANT)?), query).await
-}
-
-async fn get_cohorts_by_query(
-    app: State<Arc<App>>,
-    caller: Caller,
-    grant: Grant,
-    mut query: QueryParams,
-) -> Result<Whole, Problem> {
-    cohorts::get_cohorts(app, caller, grant, PathParams(query.take(TENANT)?), query).await
-}
-
-async fn get_reading_by_query(
-    app: State<Arc<App>>,
-    caller: Caller,
-    grant: Grant,
-    mut query: QueryParams,
-) -> Result<Whole, Problem> {
-    let names = (query.take(TENANT)?, query.take(ID)?);
-    reading_lookup::get_reading(app, caller, grant, PathParams(names), query).await
-}
-
-async fn get_readings_by_query(
-    app: State<Arc<App>>,
-    caller: Caller,
-    grant: Grant,
-    mut query: QueryParams,
-) -> Result<Whole, Problem> {
-    reading_list::get_readings(app, caller, grant, PathParams(query.take(TENANT)?), query).await
-}
-
-async fn get_meters_by_query(
-    app: State<Arc<App>>,
-    caller: Caller,
-    grant: Grant,
-    mut query: QueryParams,
-) -> Result<Whole, Problem> {
-    let names = query.take(TENANT)?;
-    meters::get_meters(app, caller, grant, PathParams(names), query).await
-}
-
-async fn get_meter_by_query(
-    app: State<Arc<App>>,
-    caller: Caller,
-    grant: Grant,
-    mut query: QueryParams,
-) -> Result<Whole, Problem> {
-    let names = (query.take(TENANT)?, query.take(METER)?);
-    meters::get_meter(app, caller, grant, PathParams(names), query).await
-}
-
-async fn erase_by_query(
+async fn erase(
     app: State<Arc<App>>,
     grant: Grant,
     earlier: HeldTokens,
@@ -172,7 +115,7 @@ async fn erase_by_query(
     erasure::erase_tenant(app, grant, earlier, PathParams(query.take(TENANT)?), query).await
 }
 
-async fn reopen_by_query(
+async fn reopen(
     app: State<Arc<App>>,
     grant: Grant,
     mut query: QueryParams,

@@ -55,6 +55,9 @@ const POLICY: HeaderValue = HeaderValue::from_static(
      frame-ancestors 'none'",
 );
 
+/// Replaces Swagger UI's own page, which has neither our title nor a link to the dashboard.
+const PAGE: &[u8] = include_bytes!("../../assets/docs.html");
+
 /// Keeps the page's URL out of `Referer` headers, because the URL may contain a tenant's name.
 pub(crate) const NO_REFERRER: HeaderValue = HeaderValue::from_static("no-referrer");
 
@@ -111,14 +114,15 @@ fn to_json(mut description: openapi::OpenApi) -> String {
 
 /// Serves a file of Swagger UI.
 fn file(path: &str) -> Result<Response, Problem> {
-    let config = Arc::new(Config::from("../openapi.json").validator_url("none"));
-    match utoipa_swagger_ui::serve(path, config) {
+    let config = Config::from("../openapi.json").validator_url("none");
+    match utoipa_swagger_ui::serve(path, Arc::new(config.use_base_layout())) {
         Ok(Some(file)) => {
             let kind = HeaderValue::from_str(&file.content_type)
                 .unwrap_or(HeaderValue::from_static("application/octet-stream"));
             // The files are embedded in the binary. Borrow them, so that a stalled client holds no
             // copy.
             let bytes = match file.bytes {
+                _ if matches!(path, "" | "index.html") => Bytes::from_static(PAGE),
                 Cow::Borrowed(bytes) => Bytes::from_static(bytes),
                 Cow::Owned(bytes) => Bytes::from(bytes),
             };
@@ -139,8 +143,6 @@ mod tests {
 
     use super::*;
     use crate::api::ids::counts::COUNT_ROUTE;
-    use crate::api::ids::events::EVENTS_ROUTE;
-    use crate::api::ids::items::ITEMS_ROUTE;
 
     fn description() -> Value {
         serde_json::to_value(crate::api::public_routes().take_description()).expect("JSON")
@@ -206,7 +208,7 @@ mod tests {
         let paths = description["paths"].as_object().expect("paths");
         assert_eq!(paths.len(), 40);
         assert!(
-            [ITEMS_ROUTE, EVENTS_ROUTE, COUNT_ROUTE]
+            ["/items", "/events", COUNT_ROUTE]
                 .iter()
                 .all(|route| paths.contains_key(*route))
         );

@@ -39,12 +39,17 @@ use self::void_lookups::{ITEMS_ROUTE, READINGS_ROUTE, look_up_items, look_up_rea
 use crate::app::App;
 use crate::request::grant::Needed;
 use crate::route_table::{Fast, RouteTable};
-use headcount_keys::Scope;
+use headcount_keys::KeyScope;
 
 /// The public API.
 pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
-    let [write, read, delete, metrics] =
-        [Scope::Write, Scope::Read, Scope::Delete, Scope::Metrics].map(Needed::One);
+    let [write, read, delete, metrics] = [
+        KeyScope::Write,
+        KeyScope::Read,
+        KeyScope::Delete,
+        KeyScope::Metrics,
+    ]
+    .map(Needed::One);
     RouteTable::new(docs::Description::openapi())
         .fast(write, Fast::Items, routes!(items::post_items))
         .fast(write, Fast::Events, routes!(events::post_events))

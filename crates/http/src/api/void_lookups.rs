@@ -16,8 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::counts::read_with;
 use super::ids::usage::key_name;
-use super::metering::meter_reads::MeterReads;
-use super::metering::reading_lookup::by_id;
+use super::metering::reading_lookup::{Selection, by_id};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -25,7 +24,7 @@ use crate::request::grant::Grant;
 use crate::request::known::ReadParams;
 use crate::request::params::{QueryParams, item_hash};
 use crate::response::Whole;
-use crate::usage_reads::Lane;
+use headcount_coordinator::Lane;
 use headcount_model::{AskedItems, ItemHash, ItemState, Quarter, TenantName};
 use headcount_rpc::ItemsQuery;
 use headcount_runtime::workers::{SHORT_JSON_BYTES_MAX, off_workers_if};
@@ -50,6 +49,10 @@ struct AskedItem {
 struct AskedReadings {
     tenant: String,
     ids: Vec<String>,
+    /// For an id that has too many meters for one answer: the last one so far, and how many more.
+    #[serde(default)]
+    after: String,
+    limit: Option<usize>,
 }
 
 #[derive(Serialize)]
@@ -115,8 +118,8 @@ pub(super) async fn look_up_items(
     let key = key_name(&grant);
     let query = ItemsQuery { items, key };
     let admitted = app
-        .usage_reads
-        .admit((query.share(), Lane::Scans), &mut options);
+        .coordinator
+        .admit_read(query.share(), Lane::Scans, &mut options);
     let _permit = caller.unless_gone(admitted).await??;
     let read = read_with(&app, &caller, &query, options).await?;
     let has_unknown_tenant = read.value.items.len() < query.items.len();
@@ -151,12 +154,22 @@ pub(super) async fn look_up_readings(
     params.only(ReadParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let (body, _room) = app.bodies.receive(grant.client(), body).await?;
-    let AskedReadings { tenant, ids } = decode(&body)?;
-    let reads = MeterReads {
-        app: &app,
-        caller: &caller,
-        grant: &grant,
+    let asked: AskedReadings = decode(&body)?;
+    let ids = Vec::from_iter(asked.ids.iter().map(String::as_str));
+    let selection = Selection {
+        after: asked.after,
+        limit: asked.limit,
+        omits_dimensions: true,
+        ..Selection::default()
     };
-    let ids = Vec::from_iter(ids.iter().map(String::as_str));
-    by_id(reads, &tenant, &ids, options).await
+    by_id(
+        &app,
+        &caller,
+        &grant,
+        &asked.tenant,
+        &ids,
+        &selection,
+        options,
+    )
+    .await
 }

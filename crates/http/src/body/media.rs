@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, HeaderValue, header};
 
 use crate::error::Problem;
 use crate::response::JSON;
-use headcount_parse::{Dated, Format, is_attribute_header};
+use headcount_parse::{Encoding, Format, is_attribute_header};
 
 /// Subtypes of `application` that clients use for NDJSON; none is registered.
 const LINES: [&str; 6] = [
@@ -56,22 +56,16 @@ pub(crate) fn of(headers: &HeaderMap) -> Result<(Format, Option<Packing>), Probl
     Ok((format, packing))
 }
 
-/// Where the events of a post are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum EventMedia {
-    /// In the body, which may be compressed.
-    Body(Dated, Option<Packing>),
-    /// In the headers: one CloudEvent in binary mode, with a body of any type.
-    Headers,
-}
-
-/// Returns where the events of a post are. The content type decides first, because a CloudEvent in
-/// the body may repeat its attributes in headers (CloudEvents 1.0, HTTP binding, §3 and §3.2.3).
-pub(crate) fn of_events(headers: &HeaderMap) -> Result<EventMedia, Problem> {
+/// Returns the encoding and the compression of a body of events, or `None` for a CloudEvent in
+/// binary mode, whose body may have any type. The content type decides first, because a CloudEvent
+/// in the body may repeat its attributes in headers (CloudEvents 1.0, HTTP binding, §3 and §3.2.3).
+pub(crate) fn of_events(
+    headers: &HeaderMap,
+) -> Result<Option<(Encoding, Option<Packing>)>, Problem> {
     let kind = headers.get(header::CONTENT_TYPE);
-    let dated = match kind.and_then(after_cloud_events) {
-        Some(rest) if rest.eq_ignore_ascii_case(b"+json") => Some(Dated::CloudEvent),
-        Some(rest) if rest.eq_ignore_ascii_case(b"-batch+json") => Some(Dated::CloudEventBatch),
+    let encoding = match kind.and_then(after_cloud_events) {
+        Some(rest) if rest.eq_ignore_ascii_case(b"+json") => Some(Encoding::CloudEvent),
+        Some(rest) if rest.eq_ignore_ascii_case(b"-batch+json") => Some(Encoding::CloudEventBatch),
         Some(_) => {
             return Err(Problem::unsupported_media_type(
                 "Send CloudEvents as application/cloudevents+json, as \
@@ -82,13 +76,13 @@ pub(crate) fn of_events(headers: &HeaderMap) -> Result<EventMedia, Problem> {
             .keys()
             .any(|name| is_attribute_header(name.as_str())) =>
         {
-            return Ok(EventMedia::Headers);
+            return Ok(None);
         }
         None => None,
     };
     let (format, packing) = of(headers)?;
-    let dated = dated.unwrap_or(Dated::Events(format));
-    Ok(EventMedia::Body(dated, packing))
+    let encoding = encoding.unwrap_or(Encoding::Plain(format));
+    Ok(Some((encoding, packing)))
 }
 
 /// Strips the prefix [`CLOUD_EVENTS`] and any parameters from a media type; `None` for other types.

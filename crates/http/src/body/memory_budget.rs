@@ -51,6 +51,8 @@ pub(crate) struct MemoryBudget {
     small: Arc<Semaphore>,
     /// How many bytes of `small` must be free for a body in that reserve to be allowed to wait.
     small_bytes_min: usize,
+    /// The size of `all`, in bytes.
+    all_bytes: usize,
     shares: Arc<Shares>,
 }
 
@@ -77,6 +79,7 @@ impl MemoryBudget {
             all: Arc::new(Semaphore::new(bytes_max - small)),
             small: Arc::new(Semaphore::new(small)),
             small_bytes_min: small / 2,
+            all_bytes: bytes_max - small,
             shares: Arc::new(shares),
         }
     }
@@ -225,6 +228,16 @@ impl BodyPermit {
         is_taken
     }
 
+    /// Whether [`Self::take`] would succeed if no other request held memory. If not, a retry is
+    /// futile.
+    pub(crate) fn could_take(&self, bytes: usize) -> bool {
+        let whole = self.bytes() + bytes;
+        self.of.as_ref().is_none_or(|(budget, client)| {
+            let has_quota = whole > SMALL_BYTES && *client != Client::Trusted;
+            whole <= budget.all_bytes && (!has_quota || whole <= budget.shares.client_bytes_max)
+        })
+    }
+
     /// Like [`Self::take`], for errors that the response will list.
     pub(crate) fn take_for_errors(&mut self, bytes: usize) -> bool {
         let is_taken = self.take(bytes);
@@ -356,6 +369,19 @@ mod tests {
         assert!(body(&budget, Client::Socket, &[SMALL_BYTES]).is_some());
         drop((of_one, of_other));
         assert!(budget.shares.held.lock().is_empty());
+    }
+
+    #[test]
+    fn a_permit_could_take_what_an_idle_budget_grants() {
+        let budget = Arc::new(MemoryBudget::new(16 * MIB, 2 * MIB));
+        for (client, most) in [(ONE, 8 * MIB), (Client::Trusted, 15 * MIB)] {
+            let mut permit = body(&budget, client, &[MIB]).expect("room");
+            let (other, rest) = (body(&budget, client, &[MIB]), most - MIB);
+            assert!(!permit.take(rest) && permit.could_take(rest));
+            drop(other);
+            assert!(!permit.take(rest + 1) && !permit.could_take(rest + 1));
+            assert!(permit.take(rest));
+        }
     }
 
     #[test]

@@ -20,10 +20,13 @@ use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use http_body_util::BodyExt;
 use hyper::body::Frame;
+use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
 use crate::error::Problem;
+use crate::json::{json_bytes, to_short_json};
 use headcount_runtime::clock::within;
+use headcount_runtime::workers::off_workers_if;
 use memory_budget::{BodyPermit, Client, MemoryBudget, SMALL_BYTES};
 
 /// Limits of bodies.
@@ -58,9 +61,15 @@ struct Pace {
     bytes: usize,
 }
 
+fn answer_too_large(remedy: &str) -> Problem {
+    Problem::invalid_parameter(format!(
+        "The answer is larger than one client's share of bodies-bytes-max. {remedy}, or raise that \
+         setting."
+    ))
+}
+
 impl Bodies {
     /// Creates the shared memory limit; all of it is free.
-    #[must_use]
     pub(crate) fn new(limits: BodyLimits) -> Self {
         let budget = MemoryBudget::new(limits.bodies_bytes_max, limits.body_bytes_max);
         let budget = Arc::new(budget);
@@ -82,11 +91,48 @@ impl Bodies {
         if answer.len() <= SMALL_BYTES {
             return Ok(answer);
         }
-        match self.reserve(client, answer.len()) {
-            Ok(permit) => Ok(permit.hold(answer)),
-            Err(_) => Err(Problem::overloaded(
+        let permit = self.reserve_answer(client, answer.len(), "Ask for less at once")?;
+        Ok(permit.hold(answer))
+    }
+
+    /// Like [`Self::hold`], but reserves the memory before a long answer is built. That takes a
+    /// second pass, so it is for answers whose size nothing else bounds. `remedy` tells how to ask
+    /// for less.
+    pub(crate) fn measure_and_hold(
+        &self,
+        client: Client,
+        answer: &impl Serialize,
+        remedy: &str,
+    ) -> Result<Bytes, Problem> {
+        if let Some(short) = to_short_json(answer) {
+            return self.hold(client, short.into());
+        }
+        off_workers_if(true, || {
+            let bytes = json_bytes(answer, self.limits.bodies_bytes_max);
+            let bytes = bytes.ok_or_else(|| answer_too_large(remedy))?;
+            let permit = self.reserve_answer(client, bytes, remedy)?;
+            let mut json = Vec::with_capacity(bytes);
+            // Neither the writer nor the API's types fail.
+            let _ = serde_json::to_writer(&mut json, answer);
+            Ok(permit.hold(json.into()))
+        })
+    }
+
+    fn reserve_answer(
+        &self,
+        client: Client,
+        bytes: usize,
+        remedy: &str,
+    ) -> Result<BodyPermit, Problem> {
+        let mut permit = self.budget.permit(client);
+        if permit.take(bytes) {
+            Ok(permit)
+        } else if permit.could_take(bytes) {
+            Err(Problem::overloaded(
                 "Too many large answers are being sent. Read them faster, or ask for less at once.",
-            )),
+            ))
+        } else {
+            Err(answer_too_large(remedy))
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: every request that an admin key or the cluster secret authorized produces one line,
 //! regardless of the log filter. So does every use of the scope `delete`, even without API keys. A
-//! line never contains a secret, a body or a voided id.
+//! line never contains a secret or a body, so it has an id only if a URL names that id.
 //!
 //! A line is a JSON object:
 //!

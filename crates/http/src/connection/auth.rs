@@ -15,7 +15,7 @@ use http_body_util::BodyExt;
 
 use super::caller::{Audited, Caller};
 use crate::error::Problem;
-use crate::request::headers::{authorization, bearer};
+use crate::request::headers::authorization;
 use headcount_auth::{
     ANSWER_HEADER, BODY_HEADER, ClusterSecret, Denied, Exchange, RequestHead, Verifier,
 };
@@ -25,14 +25,12 @@ use headcount_telemetry as telemetry;
 /// The paths that only operators use. The others are for nodes.
 const OPERATORS_PATHS: [&str; 3] = [BACKUP_PATH, BACKUP_PLAN_PATH, LOSS_PATH];
 
-/// Allows requests that are signed with the cluster secret. While the cluster may include older
-/// nodes that cannot sign, also accepts the secret as a bearer token.
+/// Allows requests that are signed with the cluster secret.
 #[derive(Debug, Clone)]
 pub(crate) struct Guard(Option<Arc<Verifier>>);
 
 impl Guard {
     /// Creates a guard that requires `secret`; without a secret, it allows all requests.
-    #[must_use]
     pub(crate) fn new(secret: Option<ClusterSecret>) -> Self {
         let verifier = |secret| {
             let mut seed = [0; 16];
@@ -63,10 +61,6 @@ impl Guard {
             Ok(exchange) => return Ok(Some(exchange)),
             Err(denied) => denied,
         };
-        let secret = verifier.secret();
-        if secret.is_open() && bearer(headers).is_some_and(|given| secret.is(given)) {
-            return Ok(None);
-        }
         let problem = Problem::unauthorized(
             "Requests to this path are signed with the cluster's secret, which nodes and the \
              commands of operators read from their cluster-secret-file.",
@@ -142,27 +136,20 @@ mod tests {
     }
 
     #[test]
-    fn only_the_secret_opens_and_only_until_the_cluster_is_sealed() {
+    fn the_secret_itself_opens_nothing_even_before_the_cluster_is_sealed() {
         let secret = ClusterSecret::new(SECRET).expect("valid");
         secret.open();
-        let guard = Guard::new(Some(secret.clone()));
-        assert!(lets_in(&guard, &["Bearer 0123456789abcdef"]));
-        assert!(lets_in(&guard, &["bearer  0123456789abcdef"]));
-        for bad in [
+        let guard = Guard::new(Some(secret));
+        for unsigned in [
             &[][..],
             &[""],
             &["Bearer"],
-            &["Bearer "],
-            &["Bearer 0123456789abcde"],
-            &["Bearer 0123456789abcdeF"],
+            &["Bearer 0123456789abcdef"],
             &["Basic 0123456789abcdef"],
             &["0123456789abcdef"],
-            &["Bearer 0123456789abcdef", "Bearer 0123456789abcdef"],
         ] {
-            assert!(!lets_in(&guard, bad), "{bad:?}");
+            assert!(!lets_in(&guard, unsigned), "{unsigned:?}");
         }
-        secret.seal();
-        assert!(!lets_in(&guard, &["Bearer 0123456789abcdef"]));
         assert!(lets_in(&Guard::new(None), &[]));
     }
 }

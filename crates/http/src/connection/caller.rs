@@ -20,6 +20,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, Version};
 use futures_util::FutureExt;
 use tokio::io::Interest;
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::audit::{AuditLog, Line, Voids};
@@ -311,6 +312,35 @@ impl Caller {
         }
     }
 
+    /// Runs a plan of several queries until the client resets the connection. After the client has
+    /// closed its side, each step waits for at most [`HALF_CLOSED_MAX`].
+    ///
+    /// # Errors
+    /// The errors of the plan, or an error if the client is gone, which no client sees.
+    pub(crate) async fn plan<T, E, F>(
+        &self,
+        mut options: ReadOptions,
+        run: impl FnOnce(ReadOptions) -> F,
+    ) -> Result<T, Problem>
+    where
+        F: Future<Output = Result<T, E>>,
+        Problem: From<E>,
+    {
+        let (limit, patience) = watch::channel(None);
+        options.patience = Some(patience);
+        let gone = async {
+            if self.closed().await == Closed::Half {
+                limit.send_replace(Some(HALF_CLOSED_MAX));
+                self.reset().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            done = run(options) => Ok(done?),
+            () = gone => Err(Problem::client_gone()),
+        }
+    }
+
     /// Runs a read while its client is connected. If the client has closed its side for
     /// [`HALF_CLOSED_MAX`], `read` is run again without waiting.
     ///
@@ -364,7 +394,7 @@ impl Drop for Answering<'_> {
 }
 
 impl<S: Sync> FromRequestParts<S> for Caller {
-    type Rejection = std::convert::Infallible;
+    type Rejection = !;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
         Ok(parts.extensions.get().cloned().unwrap_or_default())
@@ -484,12 +514,7 @@ mod tests {
     }
 
     fn options() -> ReadOptions {
-        ReadOptions {
-            consistency: Consistency::Session,
-            after: None,
-            also_after: Vec::new(),
-            timeout: 2 * TEST_TIMEOUT,
-        }
+        ReadOptions::new(Consistency::Session, 2 * TEST_TIMEOUT)
     }
 
     /// A read that is answered only at its timeout.
@@ -499,7 +524,6 @@ mod tests {
             value: options.timeout,
             exact: false,
             missing: Vec::new(),
-            voided: false,
         })
     }
 
@@ -563,5 +587,20 @@ mod tests {
         let timeout_of = at_once.timeout;
         let read = soon(caller.read(at_once, never)).await.expect("answered");
         assert_eq!(read.value, timeout_of);
+    }
+
+    #[tokio::test]
+    async fn a_plan_outlasts_a_half_close_but_not_a_reset() {
+        let (mut client, caller, _bytes) = connection().await;
+        client.shutdown().await.expect("ended");
+        let long = async |options: ReadOptions| {
+            sleep(HALF_CLOSED_MAX * 3 / 2).await;
+            let patience = options.patience.and_then(|patience| *patience.borrow());
+            Ok::<_, ReadError>((options.timeout, patience))
+        };
+        let planned = soon(caller.plan(options(), long)).await.expect("answered");
+        assert_eq!(planned, (options().timeout, Some(HALF_CLOSED_MAX)));
+        reset(client);
+        assert!(soon(caller.plan(options(), never)).await.is_err());
     }
 }

@@ -74,7 +74,6 @@ pub enum CertificateError {
 
 impl CertificateError {
     /// The setting that names the faulty file.
-    #[must_use]
     pub fn setting(&self) -> &'static str {
         match self {
             Self::Pem(setting, _) => setting,
@@ -107,7 +106,6 @@ impl Certificate {
 
     /// The earliest expiry in the current chain, in milliseconds since the Unix epoch. Ignores
     /// expired certificates above the issuer: see [`Self::expired_above_ms`].
-    #[must_use]
     pub fn expires_ms(&self) -> Option<u64> {
         let (present, now_ms) = (self.0.read(), now_ms());
         let above = present
@@ -120,7 +118,6 @@ impl Certificate {
 
     /// When a certificate above the issuer expired, if any has. Usually that is a cross-signed
     /// root, which clients do not need if they trust the root itself.
-    #[must_use]
     pub fn expired_above_ms(&self) -> Option<u64> {
         let earliest = self.0.read().above_ms.iter().copied().min();
         earliest.filter(|expiry_ms| *expiry_ms < now_ms())
@@ -214,6 +211,7 @@ fn parse(chain: &[u8], key: &[u8]) -> Result<Current, CertificateError> {
         text if text.contains("UnsupportedCertVersion") => CertificateError::OldVersion,
         text => CertificateError::Unusable(text),
     };
+    #[expect(deprecated, reason = "ring builds much faster than aws-lc-rs")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let signer = provider.key_provider.load_private_key(key.clone_key());
     signer.map_err(|_| CertificateError::UnsupportedKey)?;

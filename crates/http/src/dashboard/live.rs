@@ -4,7 +4,6 @@
 //! Invariant: all open pages share one sampling loop. A stream ends when its API key is revoked, or
 //! when the node begins to shut down.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -85,7 +84,7 @@ pub(crate) async fn record(app: Weak<App>) {
 async fn take_sample(app: &App, before: Option<&NodeSample>) -> (NodeSample, LiveAnswer) {
     let counters = app.coordinator.counters().await;
     let (refuses_posts, inexact_reason) = health::reasons(app, &counters);
-    let spends = SpendReport::observe(app, &counters);
+    let spends = SpendReport::observe(&app.spends, &app.recent_spends, &counters);
     let rendered = (app.render_metrics)();
     let answers = counters
         .iter()
@@ -132,7 +131,7 @@ pub(crate) async fn get_live(
             }
             let event = events.borrow_and_update().clone();
             if !event.is_empty() {
-                return Some((Ok::<_, Infallible>(event), (app, grant, events)));
+                return Some((Ok::<_, !>(event), (app, grant, events)));
             }
         }
     };

@@ -21,7 +21,7 @@ use crate::app::App;
 use crate::error::Problem;
 use crate::request::grant::Needed;
 use crate::route_table::RouteTable;
-use headcount_keys::Scope;
+use headcount_keys::KeyScope;
 
 const JS: &str = "text/javascript; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
@@ -43,22 +43,26 @@ const FILES: &[File] = &[
     ("", HTML, include_str!("../../assets/index.html")),
     ("style.css", CSS, include_str!("../../assets/style.css")),
     module!("main.js"),
+    module!("address.js"),
     module!("all-usage.js"),
     module!("bars.js"),
     module!("busiest.js"),
     module!("change.js"),
     module!("counters.js"),
     module!("csv.js"),
+    module!("cut-ids.js"),
     module!("decimal.js"),
     module!("dom.js"),
     module!("download.js"),
     module!("horizon.js"),
     module!("look-up.js"),
     module!("measures.js"),
+    module!("narrowing.js"),
     module!("notices.js"),
     module!("overview.js"),
     module!("period.js"),
     module!("ranking.js"),
+    module!("refresh.js"),
     module!("stacks.js"),
     module!("sums.js"),
     module!("tenants.js"),
@@ -103,7 +107,7 @@ const NO_CACHE: HeaderValue = HeaderValue::from_static("no-cache");
 pub(crate) fn routes(table: RouteTable<Arc<App>>) -> RouteTable<Arc<App>> {
     const SESSION: &str = "/dashboard/session";
     let named = async |Path(name): Path<String>| file(&name);
-    let (open, metrics) = (Needed::Nothing, Needed::One(Scope::Metrics));
+    let (open, metrics) = (Needed::Nothing, Needed::One(KeyScope::Metrics));
     table
         .plain(open, Method::GET, "/", async || file(""))
         .plain(open, Method::GET, "/dashboard/{name}", named)

@@ -10,20 +10,15 @@
 //! Browsers send a cookie to every port of a host; see docs/operating/security.md for the
 //! consequences.
 
-use std::sync::Arc;
-
-use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
-use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
-use crate::request::headers::{cookie_name, cookies, page_place, sign_in_key};
+use crate::request::headers::{cookie_name, page_place, sign_in_key};
 use crate::response::{Whole, json};
-use headcount_runtime::clock::now_ms;
 
 /// Maximum size of a page's port and path, in bytes. With it, a cookie stays within the 4,096 bytes
 /// that browsers keep (RFC 6265 §6.1).
@@ -54,44 +49,24 @@ pub(crate) async fn show(grant: Grant) -> Whole {
 }
 
 /// Signs in with the API key in a header, which was checked before.
-pub(crate) async fn begin(
-    State(app): State<Arc<App>>,
-    caller: Caller,
-    headers: HeaderMap,
-) -> Result<Response, Problem> {
+pub(crate) async fn begin(caller: Caller, headers: HeaderMap) -> Result<Response, Problem> {
     let key = sign_in_key(&headers).and_then(|key| std::str::from_utf8(key).ok());
     let missing = || Problem::no_key("Send the header Authorization: Bearer KEY.");
     let origin = headers.get(header::ORIGIN).map(HeaderValue::as_bytes);
     // A proxy may have terminated TLS.
     let has_tls = caller.has_tls() || origin.is_some_and(|origin| origin.starts_with(b"https:"));
     let more = if has_tls { "; Secure" } else { "" };
-    set(&app, &headers, key.ok_or_else(missing)?, more)
+    set(&headers, key.ok_or_else(missing)?, more)
 }
 
 /// Signs out.
-pub(crate) async fn end(
-    State(app): State<Arc<App>>,
-    headers: HeaderMap,
-) -> Result<Response, Problem> {
-    set(&app, &headers, "", EXPIRED)
+pub(crate) async fn end(headers: HeaderMap) -> Result<Response, Problem> {
+    set(&headers, "", EXPIRED)
 }
 
 /// Sets the requesting page's cookie to `value`, with the extra attributes `more`.
-fn set(app: &App, headers: &HeaderMap, value: &str, more: &str) -> Result<Response, Problem> {
+fn set(headers: &HeaderMap, value: &str, more: &str) -> Result<Response, Problem> {
     let place = page_place(headers);
-    let mut response = StatusCode::NO_CONTENT.into_response();
-    let answer = response.headers_mut();
-    answer.append(header::SET_COOKIE, cookie(place, value, more)?);
-    // Expire the cookie of earlier releases too, or that session would survive signing out.
-    let unplaced = cookie_name(None);
-    let earlier = cookies(headers).find(|(name, _)| *name == unplaced.as_bytes());
-    if place.is_some() && earlier.is_some_and(|(_, key)| app.keys.find(key, now_ms).is_some()) {
-        answer.append(header::SET_COOKIE, cookie(None, "", EXPIRED)?);
-    }
-    Ok(response)
-}
-
-fn cookie(place: Option<&[u8]>, value: &str, more: &str) -> Result<HeaderValue, Problem> {
     let path = place.map_or(Some("/"), path_of).ok_or_else(|| {
         Problem::invalid_request(format!(
             "The header Headcount-Page must have a port and a path, such as 443/headcount/, in at \
@@ -101,8 +76,9 @@ fn cookie(place: Option<&[u8]>, value: &str, more: &str) -> Result<HeaderValue, 
     })?;
     let name = cookie_name(place);
     let cookie = format!("{name}={value}; Path={path}; HttpOnly; SameSite=Strict{more}");
-    HeaderValue::try_from(cookie)
-        .map_err(|_| Problem::no_key("The key has characters that no key has."))
+    let cookie = HeaderValue::try_from(cookie)
+        .map_err(|_| Problem::no_key("The key has characters that no key has."))?;
+    Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response())
 }
 
 /// Extracts the path from a `Headcount-Page` value, if it is valid as a cookie path.

@@ -10,7 +10,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use headcount_coordinator::Sender;
-use headcount_keys::{AccessKey, Scope};
+use headcount_keys::{AccessKey, KeyScope};
 use headcount_parse::Reason;
 
 /// How long an entry is kept after its last post.
@@ -121,7 +121,7 @@ pub(crate) struct Viewer<'k>(pub Option<&'k AccessKey>);
 impl Viewer<'_> {
     /// Whether the viewer may see anything but its own posts.
     pub(crate) fn sees_others(self) -> bool {
-        (self.0).is_none_or(|key| key.may(Scope::Read) || key.may(Scope::Metrics))
+        (self.0).is_none_or(|key| key.may(KeyScope::Read) || key.may(KeyScope::Metrics))
     }
 
     /// Returns `None` if the entry is hidden from the viewer, and otherwise the tenant to show. A
@@ -133,10 +133,10 @@ impl Viewer<'_> {
         };
         let is_within = tenant.map_or(!key.is_restricted(), |name| key.allows(name));
         let is_own = subject.key.as_ref() == Some(&key.name) && (is_within || tenant.is_none());
-        if is_own || (is_within && key.may(Scope::Read)) {
+        if is_own || (is_within && key.may(KeyScope::Read)) {
             Some(tenant)
         } else {
-            key.may(Scope::Metrics).then_some(None)
+            key.may(KeyScope::Metrics).then_some(None)
         }
     }
 }

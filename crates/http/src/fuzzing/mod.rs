@@ -4,7 +4,6 @@
 
 mod sequence;
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Waker};
@@ -27,7 +26,6 @@ use headcount_model::Partitioning;
 pub use sequence::request_sequence;
 
 /// Decompresses a body to at most `bytes_max` bytes; `None` if it is rejected.
-#[must_use]
 pub fn unpacked(is_gzip: bool, body: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
     let packing = if is_gzip {
         Packing::Gzip
@@ -46,7 +44,6 @@ pub fn unpacked(is_gzip: bool, body: &[u8], bytes_max: usize) -> Option<Vec<u8>>
 
 /// Reads a query string as each route would, and a segment of a path. Returns the decoded
 /// parameters; `None` if the string is rejected as a whole.
-#[must_use]
 pub fn query(raw: &str) -> Option<Vec<(String, String)>> {
     let _ = path_segment(raw).map(|text| tenant(&text));
     let query = QueryParams::parse(raw).ok()?;
@@ -87,7 +84,7 @@ pub fn plain_request(input: &[u8]) -> bool {
         let query = parts.uri.query().unwrap_or_default();
         let line = format!("{} {} {query}", parts.method, parts.uri.path());
         read.lock().push((line, parts.headers, body));
-        Ok::<_, Infallible>(Response::new(String::new()))
+        Ok::<_, !>(Response::new(String::new()))
     };
     let stream = TokioIo::new(tokio::io::join(&both[..], tokio::io::sink()));
     let mut builder = http1::Builder::new();

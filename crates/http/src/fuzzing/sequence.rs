@@ -3,7 +3,6 @@
 //! Invariant: both runs use the server's own connection loop. Only the handlers are replaced: they
 //! echo each request, so that a different parse, a lost byte or a reordered response shows.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -76,7 +75,7 @@ async fn streamed_echo(request: Request) -> Body {
     let text = router_echo(request).await;
     Body::from_stream(stream::once(async {
         yield_now().await;
-        Ok::<_, Infallible>(text)
+        Ok::<_, !>(text)
     }))
 }
 
@@ -226,7 +225,7 @@ mod tests {
     async fn early_echo(request: Request) -> Body {
         Body::from_stream(stream::once(async move {
             drop(request);
-            Ok::<_, Infallible>(format!("{ECHO}{}\n", "a".repeat(1_000)))
+            Ok::<_, !>(format!("{ECHO}{}\n", "a".repeat(1_000)))
         }))
     }
 

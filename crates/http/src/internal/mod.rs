@@ -37,16 +37,13 @@ use crate::route_table::RouteTable;
 use crate::routing::routes::Routes;
 use headcount_auth::ClusterSecret;
 use headcount_coordinator::CounterInfo;
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 use headcount_rpc::messages::{
-    CONTAINS_PATH, COUNTER_HEADER, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, Expired,
-    GROWTH_PATH, HASHED_METERS_PATH, ITEMS_PATH, LIST_PATH, METERS_PATH, Message, NODE_COUNTS_PATH,
-    NODE_LIST_PATH, NODE_METERS_PATH, NODE_REPORTS_PATH, NodeCountsGroup, Request as Asked,
-    SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
+    COUNTER_HEADER, CountsAnswers, CountsGroup, ERASURE_PATH, Expired, GROWTH_PATH,
+    NODE_COUNTS_PATH, NodeCountsGroup, Request as Asked, SNAPSHOT_PATH, STATUS_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
-    Answer, ContainsQuery, CountsQuery, ItemsQuery, ListQuery, MeterQuery, Peer, QueryError,
-    ReadRequirement, ReplicaQuery, Status, UsageQuery,
+    CountsQuery, ListedQuery, Peer, Query, QueryError, ReadRequirement, Status, Visitor, visit_all,
 };
 use headcount_runtime::supervisor::Supervisor;
 use headcount_runtime::workers::{SHORT_JSON_BYTES_MAX, off_workers_if};
@@ -74,7 +71,6 @@ pub struct CounterApp {
 impl CounterApp {
     /// Creates the state of the handlers. With several counters, each request must name its target.
     /// Without a secret, the endpoints allow all requests.
-    #[must_use]
     pub fn new(
         counters: impl Into<ServedCounters>,
         limits: BodyLimits,
@@ -131,21 +127,18 @@ impl CounterApp {
     }
 
     /// Adds the endpoint from which operators get backups.
-    #[must_use]
     pub fn with_backups(mut self, backups: Backups) -> Self {
         self.backups = Some(Arc::new(backups));
         self
     }
 
     /// Sets the node's certificate, whose expiry is part of each counter's status.
-    #[must_use]
     pub fn with_certificate(mut self, certificate: Option<Certificate>) -> Self {
         self.certificate = certificate;
         self
     }
 
     /// Sets the callback that returns the broker's current error, for `/readyz`.
-    #[must_use]
     pub fn with_refusal(
         mut self,
         refusal: impl Fn() -> Option<String> + Send + Sync + 'static,
@@ -155,48 +148,38 @@ impl CounterApp {
     }
 }
 
+/// Adds the routes of each query.
+struct QueryRoutes<'g> {
+    table: RouteTable<Arc<CounterApp>>,
+    guard: &'g Guard,
+}
+
+impl Visitor for QueryRoutes<'_> {
+    fn visit<Q: ListedQuery>(self) -> Self {
+        let Self { mut table, guard } = self;
+        // Counts arrive in a form of their own.
+        let own = Some(Q::PATH).filter(|path| *path != CountsQuery::PATH);
+        for path in own.into_iter().chain(Q::FORMER_PATH) {
+            table = table.signed(guard, Method::POST, path, post_query::<Q>);
+        }
+        if let Some(grouping) = Q::GROUPING {
+            let handler = move |app, caller, headers, body| {
+                post_group::<Q>(grouping, app, caller, headers, body)
+            };
+            table = table.signed(guard, Method::POST, grouping.path, handler);
+        }
+        Self { table, guard }
+    }
+}
+
 /// The routes of a node that runs a counter.
-#[must_use]
 pub fn counter_routes(app: CounterApp) -> Routes {
     let guard = &app.guard;
-    let table = RouteTable::new(Default::default())
-        .signed(guard, Method::POST, COUNTS_PATH, post_counts)
+    let table = RouteTable::new(Default::default());
+    let table = visit_all(QueryRoutes { table, guard })
+        .table
+        .signed(guard, Method::POST, CountsQuery::PATH, post_counts)
         .signed(guard, Method::POST, NODE_COUNTS_PATH, post_node_counts)
-        .signed(
-            guard,
-            Method::POST,
-            NODE_REPORTS_PATH,
-            post_group::<CountsQuery>,
-        )
-        .signed(guard, Method::POST, NODE_LIST_PATH, post_group::<ListQuery>)
-        .signed(
-            guard,
-            Method::POST,
-            NODE_METERS_PATH,
-            post_group::<MeterQuery>,
-        )
-        .signed(
-            guard,
-            Method::POST,
-            CONTAINS_PATH,
-            post_query::<ContainsQuery>,
-        )
-        .signed(guard, Method::POST, ITEMS_PATH, post_query::<ItemsQuery>)
-        .signed(guard, Method::POST, LIST_PATH, post_query::<ListQuery>)
-        .signed(guard, Method::POST, USAGE_PATH, post_query::<UsageQuery>)
-        .signed(
-            guard,
-            Method::POST,
-            SHAPED_USAGE_PATH,
-            post_query::<UsageQuery>,
-        )
-        .signed(guard, Method::POST, METERS_PATH, post_query::<MeterQuery>)
-        .signed(
-            guard,
-            Method::POST,
-            HASHED_METERS_PATH,
-            post_query::<MeterQuery>,
-        )
         .signed(guard, Method::POST, ERASURE_PATH, post_erasure)
         .signed(guard, Method::GET, STATUS_PATH, get_status)
         .signed(guard, Method::GET, GROWTH_PATH, get_growth)
@@ -207,16 +190,12 @@ pub fn counter_routes(app: CounterApp) -> Routes {
     Routes::new(backup::routes(table, app.backups.clone()), Arc::new(app))
 }
 
-async fn post_query<Q: ReplicaQuery>(
+async fn post_query<Q: ListedQuery>(
     State(app): State<Arc<CounterApp>>,
     caller: Caller,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Problem>
-where
-    Asked<Q>: Message,
-    Answer<Q::Value>: Message,
-{
+) -> Result<Response, Problem> {
     let counter = app.target_counter(&headers)?;
     let mut asked: Asked<Q> = receive(&app.bodies, &headers, body).await?;
     limit_wait(&mut asked.requirement);
@@ -476,13 +455,15 @@ pub(crate) mod tests {
 
     use super::*;
     use crate::routing::routes::tests::call;
+    use headcount_auth::{Asker, RequestHead};
     use headcount_counter::{CounterTask, LocalCounter};
     use headcount_log::{Deliveries, Delivery, DeliveryError, DeliveryTag, LocalLog, local};
-    use headcount_model::Partitioning;
-    use headcount_rpc::{Answering, Answers, Query, Replica, SnapshotStream};
+    use headcount_rpc::{
+        Answering, Answers, ErasureReply, ErasureRequest, Replica, SnapshotStream,
+    };
     use headcount_runtime::supervisor::{Ended, Task};
+    use headcount_store::Store;
     use headcount_store::memory::{MemoryReader, MemoryStore};
-    use headcount_store::{Store, StoreShape};
 
     pub(crate) const SECRET: &str = "0123456789abcdef";
     pub(crate) const LIMITS: BodyLimits = BodyLimits {
@@ -507,6 +488,14 @@ pub(crate) mod tests {
     }
 
     impl Replica for Endless {
+        fn growth(&self) -> BoxFuture<'_, Result<headcount_model::Growth, QueryError>> {
+            std::future::ready(Ok(Default::default())).boxed()
+        }
+
+        fn erasure(&self, _: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
+            std::future::ready(Ok(ErasureReply::default())).boxed()
+        }
+
         fn name(&self) -> &str {
             self.inside.name()
         }
@@ -566,9 +555,7 @@ pub(crate) mod tests {
         }
 
         fn over(deliveries: impl Deliveries, complete: bool, secret: Option<&str>) -> Self {
-            let mut store = MemoryStore::new(StoreShape {
-                partitioning: Partitioning::SINGLE,
-            });
+            let mut store = MemoryStore::default();
             store.set_complete(complete);
             store.commit().expect("commits");
             let (task, inside) = CounterTask::new("c1".into(), 1, store, deliveries);
@@ -579,10 +566,6 @@ pub(crate) mod tests {
                 frames: Arc::clone(&frames),
             };
             let secret = secret.map(|text| ClusterSecret::new(text).expect("allowed"));
-            // Accept unsigned requests, as older releases send them.
-            if let Some(secret) = &secret {
-                secret.open();
-            }
             let render = Box::new(|| "metrics\n".to_owned());
             let supervisor = Supervisor::default();
             let app = CounterApp::new(
@@ -623,6 +606,29 @@ pub(crate) mod tests {
         }
     }
 
+    /// Fetches the node's challenge, and then sends a request that is signed with [`SECRET`].
+    pub(crate) async fn call_signed(
+        routes: &Routes,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Response {
+        // The node refuses a number that the same id has used before.
+        let id = getrandom::u64().expect("random");
+        let asker = Asker::new(ClusterSecret::new(SECRET).expect("allowed"), id);
+        let refused = call(routes, method, path, &[], "").await;
+        let challenge = refused.headers()["www-authenticate"].as_bytes();
+        assert!(asker.learn(challenge, id));
+        let (signature, _) = asker.sign(&RequestHead {
+            method,
+            target: path,
+            counter: b"",
+            body: b"",
+        });
+        let headers = [JSON, ("authorization", signature.as_str())];
+        call(routes, method, path, &headers, body).await
+    }
+
     pub(crate) async fn text(response: Response) -> String {
         let bytes = response
             .into_body()
@@ -658,8 +664,7 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn without_the_secret_nothing_between_nodes_answers() {
         let node = Node::start(true, Some(SECRET));
-        let right = ("authorization", "Bearer 0123456789abcdef");
-        let wrong = ("authorization", "Bearer 0123456789abcdeX");
+        let wrong = ("authorization", "Bearer 0123456789abcdef");
         for headers in [&[JSON][..], &[JSON, wrong]] {
             for path in [STATUS_PATH, SNAPSHOT_PATH] {
                 let refused = node.get(path, headers).await;
@@ -670,27 +675,29 @@ pub(crate) mod tests {
                 assert_eq!(problem(refused).await, (401, "unauthorized".into()));
             }
             for path in [
-                COUNTS_PATH,
+                CountsQuery::PATH,
                 NODE_COUNTS_PATH,
-                NODE_REPORTS_PATH,
-                NODE_LIST_PATH,
-                NODE_METERS_PATH,
-                CONTAINS_PATH,
-                LIST_PATH,
-                USAGE_PATH,
-                SHAPED_USAGE_PATH,
-                METERS_PATH,
-                HASHED_METERS_PATH,
+                "/internal/v1/node/reports",
+                "/internal/v1/node/list",
+                "/internal/v1/node/meters",
+                "/internal/v1/contains",
+                "/internal/v1/list",
+                "/internal/v1/usage",
+                "/internal/v1/usage/shaped",
+                "/internal/v1/meters",
+                "/internal/v1/meters/hashed",
             ] {
                 let refused = node.post(path, headers, NO_QUERY).await;
                 assert_eq!(problem(refused).await, (401, "unauthorized".into()));
             }
         }
         assert_eq!(
-            node.get(STATUS_PATH, &[right]).await.status(),
+            call_signed(&node.routes, "GET", STATUS_PATH, "")
+                .await
+                .status(),
             StatusCode::OK
         );
-        let counts = node.post(COUNTS_PATH, &[JSON, right], NO_QUERY).await;
+        let counts = call_signed(&node.routes, "POST", CountsQuery::PATH, NO_QUERY).await;
         assert_eq!(text(counts).await, r#"{"covers":[],"answers":[]}"#);
         for open in ["/healthz", "/readyz", "/metrics"] {
             assert_eq!(node.get(open, &[]).await.status(), StatusCode::OK, "{open}");
@@ -714,22 +721,26 @@ pub(crate) mod tests {
         let own = [(COUNTER_HEADER, "c1")];
         assert_eq!(node.get(STATUS_PATH, &own).await.status(), StatusCode::OK);
         assert_eq!(
-            problem(node.post(COUNTS_PATH, &[], NO_QUERY).await).await,
+            problem(node.post(CountsQuery::PATH, &[], NO_QUERY).await).await,
             (415, "unsupported-media-type".into())
         );
-        for (path, body) in [(COUNTS_PATH, "{}"), (CONTAINS_PATH, ""), (LIST_PATH, "[")] {
+        for (path, body) in [
+            (CountsQuery::PATH, "{}"),
+            ("/internal/v1/contains", ""),
+            ("/internal/v1/list", "["),
+        ] {
             let refused = node.post(path, &[JSON], body).await;
             assert_eq!(problem(refused).await, (400, "unreadable-body".into()));
         }
         let long = "x".repeat(LIMITS.body_bytes_max + 1);
-        let refused = node.post(COUNTS_PATH, &[JSON], &long).await;
+        let refused = node.post(CountsQuery::PATH, &[JSON], &long).await;
         assert_eq!(problem(refused).await, (413, "body-too-large".into()));
         assert_eq!(
             problem(node.get("/internal/v1/none", &[]).await).await,
             (404, "not-found".into())
         );
         assert_eq!(
-            problem(node.get(COUNTS_PATH, &[]).await).await,
+            problem(node.get(CountsQuery::PATH, &[]).await).await,
             (405, "method-not-allowed".into())
         );
     }

@@ -5,7 +5,6 @@
 //! slowness before another has finished, because until then it delays nobody.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::State;
@@ -19,9 +18,9 @@ use super::{CounterApp, limit_wait};
 use crate::body::message::{message, receive};
 use crate::connection::caller::Caller;
 use crate::error::Problem;
-use crate::json::{SHORT_ROWS_MAX, has_many_names, is_long};
 use headcount_rpc::messages::{GroupPart, GroupedQuery, Message, Outcome, ReadGroup};
-use headcount_rpc::{Answer, CountsQuery, ListQuery, MeterQuery, QueryError, ReplicaQuery};
+use headcount_rpc::sizes::SHORT_ROWS_MAX;
+use headcount_rpc::{Answer, Grouping, ListedQuery, QueryError};
 use headcount_runtime::workers::off_workers_if;
 
 /// Maximum total size of the outcomes in one response.
@@ -35,44 +34,8 @@ const IDLE_TICKS_MAX: u32 = 5;
 /// within the 250 ms that a coordinator waits beyond a read's deadline.
 const TICKS_MAX: u32 = 10;
 
-/// A query that may arrive in a group.
-pub(super) trait Grouped: ReplicaQuery + Message {
-    /// The unit of the wait for stragglers. The barriers of one spend reach a node's counters tens
-    /// of milliseconds apart.
-    const TICK: Duration = Duration::from_millis(20);
-
-    /// If even the first query was slow, the others get as much time again, up to this limit.
-    const EXTENSION_MAX: Duration = Duration::ZERO;
-
-    /// Whether the value is too large to be encoded on a worker.
-    fn is_long(value: &Self::Value) -> bool;
-}
-
-impl Grouped for CountsQuery {
-    fn is_long(counts: &Self::Value) -> bool {
-        counts.len() > SHORT_ROWS_MAX
-    }
-}
-
-impl Grouped for ListQuery {
-    fn is_long(listing: &Self::Value) -> bool {
-        listing.tenants.len() > SHORT_ROWS_MAX
-    }
-}
-
-impl Grouped for MeterQuery {
-    const TICK: Duration = Duration::from_millis(5);
-    // A cold tenant is scanned in every partition, and deferring a scan wastes its work.
-    const EXTENSION_MAX: Duration = Duration::from_secs(1);
-
-    fn is_long(answer: &Self::Value) -> bool {
-        is_long(&answer.page)
-            || answer.list.entries.len() > SHORT_ROWS_MAX
-            || has_many_names(&answer.names)
-    }
-}
-
-pub(super) async fn post_group<Q: Grouped>(
+pub(super) async fn post_group<Q: ListedQuery>(
+    grouping: Grouping,
     State(app): State<Arc<CounterApp>>,
     caller: Caller,
     headers: HeaderMap,
@@ -84,14 +47,16 @@ pub(super) async fn post_group<Q: Grouped>(
         let answer = answer::<Q>(app, query).await;
         let is_long = answer
             .as_ref()
-            .is_ok_and(|answer| Q::is_long(&answer.value));
+            .is_ok_and(|answer| Q::rows(&answer.value) > SHORT_ROWS_MAX);
         off_workers_if(is_long, || GroupPart::new(&Outcome::from(answer)))
     });
-    let outcomes = caller.unless_gone(collect::<Q>(outcomes.collect())).await?;
+    let outcomes = caller
+        .unless_gone(collect(grouping, outcomes.collect()))
+        .await?;
     Ok(message(&ReadGroup(outcomes)))
 }
 
-async fn answer<Q: Grouped>(
+async fn answer<Q: ListedQuery>(
     app: &CounterApp,
     part: GroupPart,
 ) -> Result<Answer<Q::Value>, QueryError> {
@@ -103,7 +68,10 @@ async fn answer<Q: Grouped>(
 }
 
 /// Runs the queries concurrently, and returns their outcomes in order. Stragglers are dropped.
-async fn collect<Q: Grouped>(queries: Vec<impl Future<Output = GroupPart>>) -> Vec<GroupPart> {
+async fn collect(
+    grouping: Grouping,
+    queries: Vec<impl Future<Output = GroupPart>>,
+) -> Vec<GroupPart> {
     let started = Instant::now();
     let mut outcomes = vec![GroupPart::deferred(); queries.len()];
     let mut running: FuturesUnordered<_> = (queries.into_iter().enumerate())
@@ -119,8 +87,8 @@ async fn collect<Q: Grouped>(queries: Vec<impl Future<Output = GroupPart>>) -> V
     if let Some(first) = running.next().await {
         record(first);
     }
-    let extension = started.elapsed().min(Q::EXTENSION_MAX);
-    let mut clock = interval_at(Instant::now() + extension + Q::TICK, Q::TICK);
+    let extension = started.elapsed().min(grouping.extension_max);
+    let mut clock = interval_at(Instant::now() + extension + grouping.tick, grouping.tick);
     clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut ticks, mut idle_ticks) = (0, 0);
     while !running.is_empty() && ticks < TICKS_MAX && idle_ticks < IDLE_TICKS_MAX {
@@ -141,9 +109,12 @@ async fn collect<Q: Grouped>(queries: Vec<impl Future<Output = GroupPart>>) -> V
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use tokio::time::{advance, sleep};
 
     use super::*;
+    use headcount_rpc::{CountsQuery, ListQuery, MeterQuery};
 
     fn deferred(outcomes: &[GroupPart]) -> Vec<usize> {
         let indexes = 0..outcomes.len();
@@ -151,27 +122,33 @@ mod tests {
     }
 
     /// The indexes of the deferred queries, among queries that take these times.
-    async fn stragglers<Q: Grouped>(times_ms: &[u64]) -> Vec<usize> {
+    async fn stragglers(grouping: Grouping, times_ms: &[u64]) -> Vec<usize> {
         let queries = times_ms.iter().map(async |&ms| {
             sleep(Duration::from_millis(ms)).await;
             GroupPart::new(&ms)
         });
-        deferred(&collect::<Q>(queries.collect()).await)
+        deferred(&collect(grouping, queries.collect()).await)
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_group_waits_while_its_queries_keep_finishing() {
-        assert_eq!(stragglers::<MeterQuery>(&[]).await, [0; 0]);
-        assert_eq!(stragglers::<MeterQuery>(&[100, 0, 15, 30]).await, [0]);
-        assert_eq!(stragglers::<MeterQuery>(&[500, 900, 2_000]).await, [2]);
-        assert_eq!(stragglers::<CountsQuery>(&[500, 570, 640, 900]).await, [3]);
+        assert_eq!(stragglers(MeterQuery::GROUPS, &[]).await, [0; 0]);
+        assert_eq!(stragglers(MeterQuery::GROUPS, &[100, 0, 15, 30]).await, [0]);
+        assert_eq!(
+            stragglers(MeterQuery::GROUPS, &[500, 900, 2_000]).await,
+            [2]
+        );
+        assert_eq!(
+            stragglers(CountsQuery::GROUPS, &[500, 570, 640, 900]).await,
+            [3]
+        );
         let trickle = [0, 70, 140, 210];
-        assert_eq!(stragglers::<CountsQuery>(&trickle).await, [3]);
+        assert_eq!(stragglers(CountsQuery::GROUPS, &trickle).await, [3]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_stalled_process_defers_nothing() {
-        let (deferred, ()) = tokio::join!(stragglers::<MeterQuery>(&[0, 1_010]), async {
+        let (deferred, ()) = tokio::join!(stragglers(MeterQuery::GROUPS, &[0, 1_010]), async {
             sleep(Duration::from_millis(2)).await;
             advance(Duration::from_secs(1)).await;
         });
@@ -182,6 +159,9 @@ mod tests {
     async fn outcomes_that_do_not_fit_are_deferred() {
         let sizes = [OUTCOMES_BYTES_MAX / 2, OUTCOMES_BYTES_MAX / 2, 1];
         let queries = sizes.map(|size| std::future::ready(GroupPart::new(&"x".repeat(size))));
-        assert_eq!(deferred(&collect::<ListQuery>(queries.into()).await), [1]);
+        assert_eq!(
+            deferred(&collect(ListQuery::GROUPS, queries.into()).await),
+            [1]
+        );
     }
 }

@@ -5,8 +5,6 @@
 //! a tenant exists.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -19,7 +17,7 @@ use super::params::tenant;
 use crate::body::memory_budget::{Client, network};
 use crate::error::{Code, Problem};
 use headcount_coordinator::Sender;
-use headcount_keys::{AccessKey, ActiveKey, Keys, Scope};
+use headcount_keys::{AccessKey, ActiveKey, KeyScope, Keys};
 use headcount_model::{CheckedTenant, TenantName};
 use headcount_runtime::clock::now_ms;
 use headcount_telemetry as telemetry;
@@ -37,7 +35,7 @@ pub(crate) enum Needed {
     /// No key.
     Nothing,
     /// A key with this scope.
-    One(Scope),
+    One(KeyScope),
     /// Any key.
     Any,
 }
@@ -45,7 +43,7 @@ pub(crate) enum Needed {
 impl Needed {
     /// Whether the route requires the scope `delete`, even if the service has no keys.
     pub(crate) fn is_delete(self) -> bool {
-        self == Self::One(Scope::Delete)
+        self == Self::One(KeyScope::Delete)
     }
 }
 
@@ -96,8 +94,6 @@ pub(crate) struct Grant {
     key: Option<Arc<ActiveKey>>,
     /// The address of the client; none if it uses a socket file.
     address: Option<IpAddr>,
-    /// The name of a key that another coordinator has checked.
-    forwarded_key: Option<Arc<str>>,
 }
 
 impl Grant {
@@ -133,18 +129,9 @@ impl Grant {
         Ok(Self { key, ..open })
     }
 
-    /// The grant of a request that another coordinator has authorized, for the key of this name.
-    pub(crate) fn forwarded(key: Option<&str>) -> Self {
-        Self {
-            forwarded_key: key.map(Arc::from),
-            ..Self::default()
-        }
-    }
-
     /// The name of the key whose share of reads the request uses.
     pub(crate) fn key_name(&self) -> Option<&str> {
-        let own = self.key().map(|key| key.name.as_str());
-        own.or(self.forwarded_key.as_deref())
+        self.key().map(|key| key.name.as_str())
     }
 
     /// Whose share of the memory for bodies the request uses.
@@ -161,9 +148,6 @@ impl Grant {
     /// Whose share of the waiting posts and of `GET /flagged` the request uses. As for bodies,
     /// that is the key, or else the address.
     pub(crate) fn sender(&self) -> Sender {
-        if let Some(name) = &self.forwarded_key {
-            return Sender::new(BuildHasherDefault::<DefaultHasher>::new().hash_one(name));
-        }
         // The ids of the socket and of IPv4 addresses are IPv6 networks that are never assigned.
         Sender::new(match self.client() {
             Client::Key(hash) => hash.first_chunk().copied().map_or(0, u64::from_le_bytes),
@@ -188,7 +172,7 @@ impl Grant {
 
     /// Whether the key is an administrator's.
     pub(crate) fn is_admin(&self) -> bool {
-        self.key().is_some_and(|key| key.may(Scope::Admin))
+        self.key().is_some_and(|key| key.may(KeyScope::Admin))
     }
 
     /// Refunds the rate limit for items that were charged but not accepted.
@@ -207,7 +191,7 @@ impl Grant {
 
     /// Whether counts may be shown.
     pub(crate) fn may_read(&self) -> bool {
-        self.key.as_ref().is_none_or(|key| key.may(Scope::Read))
+        self.key.as_ref().is_none_or(|key| key.may(KeyScope::Read))
     }
 
     /// The key, if it is restricted to some tenants.
@@ -270,9 +254,9 @@ impl Grant {
 }
 
 impl<S: Sync> FromRequestParts<S> for Grant {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, !> {
         Ok(parts.extensions.remove().unwrap_or_default())
     }
 }

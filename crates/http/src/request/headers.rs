@@ -99,7 +99,7 @@ pub(crate) fn cookie_name(place: Option<&[u8]>) -> String {
 }
 
 /// The names and values of the cookies of a request.
-pub(crate) fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&[u8], &[u8])> {
+fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&[u8], &[u8])> {
     let lines = headers.get_all(header::COOKIE).iter();
     let pairs = lines.flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
     pairs.filter_map(|pair| {

@@ -4,14 +4,12 @@
 //! Invariant: the merged tokens cover exactly the earlier writes and the new write. An invalid
 //! header never fails a write; the response just omits the merged tokens.
 
-use std::convert::Infallible;
-
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName};
 
 use super::known::TOKENS_MAX;
-use headcount_model::Token;
+use headcount_replication::Token;
 
 const HEADER: HeaderName = HeaderName::from_static("headcount-after");
 
@@ -43,9 +41,9 @@ impl HeldTokens {
 }
 
 impl<S: Sync> FromRequestParts<S> for HeldTokens {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, !> {
         Ok(Self::of(&parts.headers))
     }
 }

@@ -8,6 +8,7 @@ use super::known;
 use super::params::QueryParams;
 use crate::error::Problem;
 use headcount_calendar::Schedule;
+use headcount_coordinator::plan::PAGE_TENANTS_MAX;
 use headcount_model::{
     Aggregate, DIMENSIONS_MAX, DISTINCT_PAIRS_MAX, Decimal, DistinctOf, METER_CELLS_MAX,
     MeterPageQuery, PageEnd, Quarter, TenantSpan, check_dimension, check_meter_name,
@@ -15,8 +16,6 @@ use headcount_model::{
 
 /// The default numbers of tenants and groups per page.
 const LIMITS_DEFAULT: (usize, usize) = (100, 1_000);
-/// Maximum number of tenants per page.
-pub(crate) const TENANTS_MAX: usize = 1_000;
 
 /// What a route ranks.
 #[derive(Clone, Copy)]
@@ -34,6 +33,16 @@ pub(crate) fn name<'n>(what: &str, name: &'n str) -> Result<&'n str, Problem> {
     check_meter_name(name)
         .map(|()| name)
         .map_err(|error| invalid(format!("{what} {error}")))
+}
+
+/// Parses the repetitions of `meter`. An empty set selects all meters.
+pub(crate) fn meters(params: &QueryParams) -> Result<BTreeSet<String>, Problem> {
+    let max = known::METERS.max;
+    if params.all(known::METERS).count() > max {
+        return Err(invalid(format!("meter may be given {max} times.")));
+    }
+    let meter = |meter| name("A meter", meter).map(str::to_owned);
+    params.all(known::METERS).map(meter).collect()
 }
 
 /// Parses `measure`, `of`, `by`, `where`, `limit` and `cursor`.
@@ -73,7 +82,7 @@ pub(crate) fn page_of(
             .map(|cursor| page_end(cursor, by.len()))
             .transpose()?,
         by,
-        limits: limit.map_or(LIMITS_DEFAULT, |limit| (limit.min(TENANTS_MAX), limit)),
+        limits: limit.map_or(LIMITS_DEFAULT, |limit| (limit.min(PAGE_TENANTS_MAX), limit)),
         top: None,
     })
 }
@@ -95,6 +104,7 @@ fn measure(params: &QueryParams) -> Result<(Aggregate, Option<DistinctOf>), Prob
                 Some(DistinctOf {
                     name,
                     members_max: DISTINCT_PAIRS_MAX,
+                    is_whole: false,
                 }),
             ))
         }

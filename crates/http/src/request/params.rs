@@ -22,8 +22,9 @@ use crate::error::Problem;
 use headcount_calendar::zone;
 use headcount_coordinator::{Consistency, ReadOptions};
 use headcount_model::{
-    ItemHash, Partition, Partitioning, TenantName, Token, check_item_id, is_percent_encoded,
+    ItemHash, Partition, Partitioning, TenantName, check_item_id, is_percent_encoded,
 };
+use headcount_replication::Token;
 
 /// The default of `timeout_ms`.
 const TIMEOUT_MS_DEFAULT: usize = 5_000;
@@ -183,13 +184,11 @@ impl QueryParams {
                 return Err(Problem::invalid_parameter(detail));
             }
         };
-        let mut tokens = self.tokens(partitioning)?.into_iter();
-        let timeout_ms = self.number(TIMEOUT_MS)?;
+        let after = self.tokens(partitioning)?;
+        let timeout_ms = self.number(TIMEOUT_MS)?.unwrap_or(TIMEOUT_MS_DEFAULT);
         Ok(ReadOptions {
-            consistency,
-            after: tokens.next(),
-            also_after: tokens.collect(),
-            timeout: Duration::from_millis(timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT) as u64),
+            after,
+            ..ReadOptions::new(consistency, Duration::from_millis(timeout_ms as u64))
         })
     }
 
@@ -312,7 +311,7 @@ pub(crate) fn item_hash(id: &str) -> Result<ItemHash, Problem> {
 mod tests {
     use super::*;
     use crate::request::known::{CountsParams, ItemsParams, PARTIAL, ReadParams, TENANT};
-    use headcount_model::Epoch;
+    use headcount_replication::Epoch;
 
     fn query(raw: &str) -> QueryParams {
         QueryParams::parse(raw).unwrap_or_else(|problem| panic!("{raw}: {problem:?}"))
@@ -437,7 +436,7 @@ mod tests {
         let most = format!("after={a}&").repeat(TOKENS_MAX);
         assert!(read(&most).is_ok() && read(&format!("{most}after={a}")).is_err());
         let options = read(&format!("after={a}&after={b},{c}")).expect("valid");
-        assert_eq!((options.after, options.also_after), (Some(a), vec![b, c]));
+        assert_eq!(options.after, [a, b, c]);
     }
 
     #[test]

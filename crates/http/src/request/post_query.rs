@@ -7,7 +7,7 @@ use super::meter_query;
 use super::params::{QueryParams, tenant};
 use crate::error::Problem;
 use headcount_model::{DIMENSIONS_MAX, VALUES_MAX};
-use headcount_parse::{Layout, Mapping, PATH_CHARS_MAX};
+use headcount_parse::{FieldNames, Mapping, PATH_CHARS_MAX};
 
 /// The query of a post.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub(crate) struct PostQuery {
     /// Whether valid items are accepted even if other items are invalid.
     pub partial: bool,
     /// Boxed because it is rare: unboxed, it would enlarge the future of every request.
-    pub layout: Option<Box<Layout>>,
+    pub names: Option<Box<FieldNames>>,
     /// Only for readings.
     pub mapping: Option<Box<Mapping>>,
 }
@@ -23,12 +23,12 @@ pub(crate) struct PostQuery {
 impl PostQuery {
     /// Whether the URL names fields, a tenant or a zone, as for a shipper. The clients never do.
     pub(crate) fn names_fields(&self) -> bool {
-        self.layout.is_some() || self.mapping.is_some()
+        self.names.is_some() || self.mapping.is_some()
     }
 
     /// Whether the URL names the tenant of all items.
     pub(crate) fn names_tenant(&self) -> bool {
-        (self.layout.as_ref()).is_some_and(|layout| layout.tenant.is_some())
+        (self.names.as_ref()).is_some_and(|names| names.tenant.is_some())
     }
 
     /// Parses the query of a post whose route takes the parameters `accepted`.
@@ -56,7 +56,7 @@ impl PostQuery {
             },
             revision_field: path(&query, known::REVISION_FIELD)?,
         };
-        let layout = Layout {
+        let names = FieldNames {
             id_field: path(&query, known::ID_FIELD)?,
             tenant_field: path(&query, known::TENANT_FIELD)?,
             time_field: path(&query, known::TIME_FIELD)?,
@@ -65,7 +65,7 @@ impl PostQuery {
         };
         Ok(Self {
             partial: query.flag(known::PARTIAL)?,
-            layout: (layout != Layout::default()).then(|| Box::new(layout)),
+            names: (names != FieldNames::default()).then(|| Box::new(names)),
             mapping: (mapping != Mapping::default()).then(|| Box::new(mapping)),
         })
     }

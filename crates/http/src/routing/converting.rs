@@ -13,7 +13,6 @@ use crate::route_table::RouteTable;
 
 /// Routes that pass liveness probes, so that a supervisor does not kill a node during a long
 /// startup.
-#[must_use]
 pub fn converting_routes() -> Routes {
     let not_yet = async || {
         Problem::not_ready(

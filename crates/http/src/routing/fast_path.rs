@@ -15,9 +15,8 @@ use tracing::Level;
 use super::error_log::{RequestInfo, given_id};
 use super::request_metrics::Series;
 use super::routes::{Routes, audited};
-use crate::api::ids::{counts, events, items};
-use crate::api::metering::readings;
-use crate::api::post::{Post, Posted};
+use crate::api::ids::counts;
+use crate::api::post::Post;
 use crate::api::spend::{SPEND_ROUTE, SpendRequest};
 use crate::app::App;
 use crate::connection::caller::Caller;
@@ -28,6 +27,7 @@ use crate::request::params::{QueryParams, path_segment};
 use crate::request::plain::Head;
 use crate::response::{ResponseBody, whole};
 use crate::route_table::Fast;
+use headcount_model::PostKind;
 
 /// The routes of the fast path, at a coordinator.
 pub(crate) struct FastPath {
@@ -63,9 +63,9 @@ impl FastPath {
         Some(Self {
             routes: routes.clone(),
             app: routes.inner.app.clone()?,
-            items: series(items::ITEMS_ROUTE, "POST"),
-            events: series(events::EVENTS_ROUTE, "POST"),
-            readings: series(readings::READINGS_ROUTE, "POST"),
+            items: series(PostKind::Items.path(), "POST"),
+            events: series(PostKind::Events.path(), "POST"),
+            readings: series(PostKind::Readings.path(), "POST"),
             spends: series(SPEND_ROUTE, "POST"),
             counts: series(counts::COUNT_ROUTE, "GET"),
         })
@@ -114,10 +114,10 @@ impl PlainHandler for FastPath {
             return Answer::Declined;
         };
         let _answering = caller.answering();
-        let (series, posted) = match fast {
-            Fast::Items => (&self.items, Some(Posted::Items)),
-            Fast::Events => (&self.events, Some(Posted::Events)),
-            Fast::Readings => (&self.readings, Some(Posted::Readings)),
+        let (series, kind) = match fast {
+            Fast::Items => (&self.items, Some(PostKind::Items)),
+            Fast::Events => (&self.events, Some(PostKind::Events)),
+            Fast::Readings => (&self.readings, Some(PostKind::Readings)),
             Fast::Spend => (&self.spends, None),
             Fast::Count => (&self.counts, None),
         };
@@ -139,8 +139,8 @@ impl PlainHandler for FastPath {
             request.target.clone()
         });
         let (app, grant, query, started) = (&self.app, &grant, request.query(), Instant::now());
-        let answer = if let Some(posted) = posted {
-            let mut post = Post::new(app, grant, posted);
+        let answer = if let Some(kind) = kind {
+            let mut post = Post::new(app, grant, kind);
             let answer = post.answer_buffered(query, headers, body).await;
             answer.map_err(IntoResponse::into_response)
         } else if fast == Fast::Spend {

@@ -22,7 +22,6 @@ use crate::route_table::RouteTable;
 
 impl Routes {
     /// Builds the routes of the public API cheaply, without the API page and the dashboard.
-    #[must_use]
     pub fn in_process(app: App) -> Self {
         static API: LazyLock<RouteTable<Arc<App>>> = LazyLock::new(|| {
             let mut table = public_routes();

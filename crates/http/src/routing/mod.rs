@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use axum::Router;
 
-use crate::api::operation::loss;
+use crate::api::operation::{erasure_notices, loss};
 use crate::api::spend::forward;
 use crate::api::{docs, public_routes};
 use crate::app::App;
@@ -26,7 +26,6 @@ use request_metrics::{RequestMetrics, measure};
 use routes::Routes;
 
 /// The routes of a node that runs a coordinator.
-#[must_use]
 pub fn routes(app: App) -> Routes {
     Routes::of_coordinator(table(&app), Arc::new(app))
 }
@@ -34,6 +33,7 @@ pub fn routes(app: App) -> Routes {
 pub(crate) fn table(app: &App) -> RouteTable<Arc<App>> {
     let table = dashboard::routes(docs::routes(public_routes()));
     let table = loss::routes(table, app.loss.as_ref());
+    let table = erasure_notices::routes(table, app);
     let table = forward::routes(table, app);
     backup::routes(table, app.backups.clone())
 }

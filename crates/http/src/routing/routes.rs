@@ -2,7 +2,6 @@
 //!
 //! Invariant: no request reaches a handler without its checks of host, origin and key.
 
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::sync::{Arc, Weak};
 
@@ -113,7 +112,7 @@ impl Routes {
         self,
         request: Request<B>,
         caller: Caller,
-    ) -> Result<Response<ResponseBody>, Infallible>
+    ) -> Result<Response<ResponseBody>, !>
     where
         B: HttpBody<Data = Bytes, Error: Display + Into<axum::BoxError>> + Send + Unpin + 'static,
     {
@@ -340,10 +339,10 @@ pub(crate) mod tests {
     use headcount_coordinator::{AdmissionLimits, Coordinator, CoordinatorOptions};
     use headcount_counter::CounterTask;
     use headcount_log::local;
-    use headcount_model::{BarrierEpochs, Entropy, Epoch, Partitioning};
+    use headcount_replication::{BarrierEpochs, Entropy, Epoch};
     use headcount_runtime::supervisor::{Ended, Supervisor, Task};
+    use headcount_store::Store;
     use headcount_store::memory::MemoryStore;
-    use headcount_store::{Store, StoreShape};
 
     pub(crate) const BODY_BYTES_MAX: usize = 200;
     const LONG: Duration = Duration::from_secs(30);
@@ -353,10 +352,7 @@ pub(crate) mod tests {
     }
 
     async fn watched_app(supervisor: &Supervisor) -> Arc<App> {
-        let shape = StoreShape {
-            partitioning: Partitioning::SINGLE,
-        };
-        let mut store = MemoryStore::new(shape);
+        let mut store = MemoryStore::default();
         store.set_complete(true);
         store.commit().expect("commits");
         let (log, deliveries) = local();
@@ -375,7 +371,6 @@ pub(crate) mod tests {
         let coordinator = Coordinator::new(
             Epoch(1),
             BarrierEpochs::new(Epoch(2), Entropy::default),
-            Partitioning::SINGLE,
             &log,
             vec!["c".into()],
             options,
@@ -483,7 +478,7 @@ pub(crate) mod tests {
         assert_eq!(table.open().join(", "), open);
         let (_, index) = table.split();
         let needed = |method, path| index.find(&method, path).0.needed;
-        let metrics = Needed::One(headcount_keys::Scope::Metrics);
+        let metrics = Needed::One(headcount_keys::KeyScope::Metrics);
         assert_eq!(needed(Method::HEAD, "/metrics"), metrics);
         assert_eq!(needed(Method::HEAD, "/dashboard/live"), metrics);
         assert_eq!(needed(Method::OPTIONS, "/items"), Needed::Nothing);

@@ -94,7 +94,6 @@ pub struct Endpoint {
 impl Endpoint {
     /// Creates an endpoint for all requests, with the default access limits: only pages of the
     /// service itself are allowed.
-    #[must_use]
     pub fn new(listener: impl Into<Listener>, limits: ServerLimits) -> Self {
         Self {
             listener: listener.into(),

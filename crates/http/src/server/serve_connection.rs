@@ -27,7 +27,8 @@ use crate::connection::Bytes;
 use crate::connection::caller::Caller;
 use crate::routing::fast_path::PlainHandler;
 
-/// Maximum size of the buffers of a connection, in bytes. A path with its query may have 64 KiB.
+/// Maximum size of a request's head and of the buffers of a connection, in bytes. A path with its
+/// query may have 64 KiB.
 const BUFFER_BYTES_MAX: usize = 96 * 1024;
 
 /// How long a client may go on sending after a failed TLS handshake.
@@ -88,9 +89,11 @@ impl<H: PlainHandler> Serving<H> {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let (routes, caller) = (self.routes.clone(), self.caller.clone());
-        let answer = move |request| routes.clone().answer(request, caller.clone());
         let timer = ConnectionTimer::first_until(handover.deadline);
+        let answer = |request| {
+            timer.note_head();
+            self.routes.clone().answer(request, self.caller.clone())
+        };
         let is_quiet = AtomicBool::new(false);
         let stream = LentStream::new(stream, handover.unread, &self.caller, &is_quiet);
         let stream = WithProblems::new(stream, self.caller.clone());
@@ -98,6 +101,9 @@ impl<H: PlainHandler> Serving<H> {
             .timer(timer.clone())
             .header_read_timeout(self.idle_timeout)
             .max_buf_size(BUFFER_BYTES_MAX)
+            // A read may fill the buffer beyond its limit, which hyper checks only for a head that
+            // is incomplete.
+            .max_header_size(BUFFER_BYTES_MAX)
             // A client may close its side after its request and still wait for the response;
             // `Caller` detects a client that is gone.
             .half_close(true)

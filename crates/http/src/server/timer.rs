@@ -1,60 +1,49 @@
 //! The timer that hyper uses on one connection.
 //!
-//! Invariant: the first sleep ends by the deadline that hyper took over with the connection. Later
-//! sleeps end at their own deadlines.
+//! Invariant: the wait for the first head ends by the deadline that hyper took over with the
+//! connection. Later waits end at their own deadlines.
 //!
-//! hyper starts a sleep when it begins to wait for the head of a request, and drops the sleep when
-//! the head has arrived. So a running sleep also shows that hyper is between two requests.
-//!
-//! Starting and cancelling a Tokio timer takes a lock that all workers share, but postponing one
-//! does not. So the sleeps of a connection reuse one Tokio timer.
+//! hyper starts one sleep for the first head of a request, and resets that sleep whenever it begins
+//! to wait for another. So a reset also shows that hyper is between two requests. hyper does not
+//! document this, and the tests of the front check it.
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use hyper::rt::{Sleep, Timer};
+use hyper_util::rt::TokioTimer;
 use parking_lot::Mutex;
 
 /// The timeout for the head of a connection's first request. It is short because a client that
 /// connects and sends nothing keeps other clients out.
 pub(crate) const FIRST_HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Default)]
-struct State {
-    /// The Tokio timer of the last sleep, once that sleep is dropped.
-    kept: Option<Pin<Box<tokio::time::Sleep>>>,
-    /// The deadline of the running sleep, unless that sleep is the first.
-    next_head_deadline: Option<tokio::time::Instant>,
-}
-
 /// The timer of one connection. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct ConnectionTimer {
-    state: Arc<Mutex<State>>,
-    /// The latest end of the first sleep.
-    first_deadline: tokio::time::Instant,
+    next_head_deadline: Arc<Mutex<Option<tokio::time::Instant>>>,
+    /// The latest end of the wait for the first head.
+    first_deadline: Instant,
 }
 
 impl ConnectionTimer {
     pub(crate) fn first_until(first_deadline: tokio::time::Instant) -> Self {
         Self {
-            state: Arc::default(),
-            first_deadline,
+            next_head_deadline: Arc::default(),
+            first_deadline: first_deadline.into(),
         }
     }
 
     /// If hyper has finished a request and waits for the next head, returns that head's deadline.
     pub(crate) fn next_head_deadline(&self) -> Option<tokio::time::Instant> {
-        self.state.lock().next_head_deadline
+        *self.next_head_deadline.lock()
     }
-}
 
-/// A sleep whose Tokio timer is returned to its connection on drop.
-struct Borrowed {
-    sleep: Option<Pin<Box<tokio::time::Sleep>>>,
-    state: Arc<Mutex<State>>,
+    /// Notes that the awaited head has arrived, which hyper does not tell its timer.
+    pub(crate) fn note_head(&self) {
+        *self.next_head_deadline.lock() = None;
+    }
 }
 
 impl Timer for ConnectionTimer {
@@ -63,20 +52,12 @@ impl Timer for ConnectionTimer {
     }
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
-        let deadline: tokio::time::Instant = deadline.into();
-        let mut state = self.state.lock();
-        let sleep = match state.kept.take() {
-            Some(mut sleep) => {
-                state.next_head_deadline = Some(deadline);
-                sleep.as_mut().reset(deadline);
-                sleep
-            }
-            None => Box::pin(tokio::time::sleep_until(deadline.min(self.first_deadline))),
-        };
-        Box::pin(Borrowed {
-            sleep: Some(sleep),
-            state: Arc::clone(&self.state),
-        })
+        TokioTimer::new().sleep_until(deadline.min(self.first_deadline))
+    }
+
+    fn reset(&self, sleep: &mut Pin<Box<dyn Sleep>>, deadline: Instant) {
+        *self.next_head_deadline.lock() = Some(deadline.into());
+        TokioTimer::new().reset(sleep, deadline);
     }
 
     fn now(&self) -> Instant {
@@ -84,69 +65,25 @@ impl Timer for ConnectionTimer {
     }
 }
 
-impl Sleep for Borrowed {}
-
-impl Future for Borrowed {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        match &mut self.sleep {
-            Some(sleep) => sleep.as_mut().poll(context),
-            None => Poll::Ready(()),
-        }
-    }
-}
-
-impl Drop for Borrowed {
-    fn drop(&mut self) {
-        *self.state.lock() = State {
-            kept: self.sleep.take(),
-            next_head_deadline: None,
-        };
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const STEP: Duration = Duration::from_millis(20);
-    const LONG: Duration = Duration::from_secs(60);
+    const STEP: Duration = Duration::from_secs(1);
 
-    #[tokio::test]
-    async fn each_sleep_ends_when_it_should_though_the_timer_is_kept() {
-        let timer = ConnectionTimer::first_until(tokio::time::Instant::now() + FIRST_HEAD_TIMEOUT);
-        // A sleep that is dropped early, a later one, an earlier one, a much later one that is
-        // dropped early, and one before that.
-        let far = LONG.div_duration_f64(STEP) as u32;
-        for (awaited, steps) in [(false, 5), (true, 3), (true, 1), (false, far), (true, 2)] {
-            let begun = timer.now();
-            let sleep = timer.sleep(STEP * steps);
-            if awaited {
-                tokio::time::timeout(LONG, sleep).await.expect("it ends");
-                assert!(timer.now() - begun >= STEP * steps, "it ended too early");
-            } else {
-                let polled = tokio::time::timeout(Duration::ZERO, sleep).await;
-                assert!(polled.is_err(), "it ended at once");
-            }
-        }
-    }
+    #[tokio::test(start_paused = true)]
+    async fn only_the_wait_for_the_first_head_is_cut_short() {
+        let begun = tokio::time::Instant::now();
+        let timer = ConnectionTimer::first_until(begun + STEP);
+        let mut sleep = timer.sleep(60 * STEP);
+        (&mut sleep).await;
+        assert_eq!((begun.elapsed(), timer.next_head_deadline()), (STEP, None));
 
-    #[tokio::test]
-    async fn only_the_first_sleep_is_cut_short() {
-        let timer = ConnectionTimer::first_until(tokio::time::Instant::now() + STEP);
-        let first = tokio::time::timeout(LONG, timer.sleep(2 * LONG)).await;
-        assert!(first.is_ok(), "it lasted longer");
-        let begun = timer.now();
-        timer.sleep(3 * STEP).await;
-        assert!(timer.now() - begun >= 3 * STEP, "it ended too early");
-    }
-
-    #[tokio::test]
-    async fn two_sleeps_at_once_both_end() {
-        let timer = ConnectionTimer::first_until(tokio::time::Instant::now() + FIRST_HEAD_TIMEOUT);
-        drop(timer.sleep(STEP));
-        let both = async { tokio::join!(timer.sleep(STEP), timer.sleep(2 * STEP)) };
-        tokio::time::timeout(LONG, both).await.expect("they end");
+        timer.reset(&mut sleep, timer.now() + 3 * STEP);
+        assert_eq!(timer.next_head_deadline(), Some(begun + 4 * STEP));
+        sleep.await;
+        assert_eq!(begun.elapsed(), 4 * STEP);
+        timer.note_head();
+        assert_eq!(timer.next_head_deadline(), None);
     }
 }

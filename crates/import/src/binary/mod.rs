@@ -7,9 +7,13 @@ mod float;
 #[cfg(feature = "parquet")]
 mod parquet;
 #[cfg(feature = "parquet")]
+mod parquet_pages;
+#[cfg(feature = "parquet")]
 mod parquet_types;
 #[cfg(feature = "xlsx")]
 mod xlsx;
+#[cfg(feature = "xlsx")]
+mod xlsx_meter;
 
 use std::fs::File;
 
@@ -69,7 +73,7 @@ pub(crate) fn read(format: Format, file: File, rows: &mut Rows<'_>) -> Result<()
         #[cfg(feature = "parquet")]
         Format::Parquet => parquet::read(file, rows),
         #[cfg(feature = "xlsx")]
-        Format::Xlsx => xlsx::read(file, rows),
+        Format::Xlsx => xlsx::read(&file, rows),
         _ => Err(lacks_feature(format)),
     };
     // The libraries panic on some damaged files.

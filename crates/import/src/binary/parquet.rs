@@ -4,14 +4,18 @@
 //! decimal and JSON. No row of a page that fails its checksum is read.
 
 use std::fs::File;
+use std::sync::Arc;
 
 use parquet::basic::Type;
+use parquet::errors::ParquetError;
+use parquet::file::metadata::RowGroupMetaData;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::schema::types::{ColumnDescPtr, ColumnDescriptor};
 use serde_json::value::RawValue;
 
+use super::parquet_pages::{self, Budget, TooLarge};
 use super::parquet_types::{
-    CHUNK_ROWS, Detail, Meaning, any_meaning, chunk, clock, meaning, stored_times, without_zeros,
+    Detail, Meaning, any_meaning, clock, column_values, meaning, stored_times, without_zeros,
 };
 use crate::columns::{CellSource, ColumnMap};
 use crate::hint::find_columns;
@@ -21,7 +25,11 @@ use crate::quote::shown;
 use crate::row_id::Cells;
 use crate::rows::Rows;
 use crate::value::Value;
-use crate::{Format, ReadError, Warning, unused};
+use crate::{Format, Problem, ROW_BYTES_MAX, ReadError, Warning, unused};
+
+/// Maximum text that is read from a row. It is twice what `--id-from-row` can hash, because a
+/// column may be read both for the hash and for its role.
+const READ_BYTES_MAX: usize = 16 * ROW_BYTES_MAX;
 
 /// A column that is read.
 struct Wanted {
@@ -35,7 +43,7 @@ struct Wanted {
 }
 
 pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
-    let reader = SerializedFileReader::new(file).map_err(damaged)?;
+    let reader = SerializedFileReader::new(file.try_clone()?).map_err(damaged)?;
     let schema = reader.metadata().file_metadata().schema_descr().columns();
     let names: Vec<String> = schema.iter().map(|column| column.path().string()).collect();
     let places = find_columns(&names, rows).map_err(ReadError::File)?;
@@ -56,40 +64,70 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
             None => rows.search_times(1, std::iter::empty())?,
         }
     }
-    for group in 0..reader.num_row_groups() {
-        let group = reader.get_row_group(group).map_err(damaged)?;
-        let readers = wanted
-            .iter()
-            .map(|field| group.get_column_reader(field.column));
-        let mut readers: Vec<_> = readers.collect::<Result<_, _>>().map_err(damaged)?;
-        let mut left = usize::try_from(group.metadata().num_rows()).map_err(damaged)?;
-        while left > 0 {
-            let chunks = readers.iter_mut().zip(&wanted);
-            let chunks = chunks
-                .map(|(reader, field)| chunk(reader, field.meaning, field.level, field.detail));
-            let mut chunks: Vec<_> = chunks.collect::<Result<_, _>>().map_err(damaged)?;
-            let length = left.min(CHUNK_ROWS);
-            if chunks.iter().any(|chunk| chunk.len() != length) {
-                return Err(damaged("a column has the wrong number of rows"));
-            }
-            left -= length;
-            for at in 0..length {
-                rows.lines += 1;
-                for (chunk, wanted) in chunks.iter_mut().zip(&wanted) {
-                    respell(&mut chunk[at], wanted, rows)?;
+    let file = Arc::new(file);
+    for group in reader.metadata().row_groups() {
+        read_group(&file, group, &wanted, rows, |values, rows| {
+            if rows.options.has_id_from_row() {
+                let mut cells = Cells::default();
+                for (name, value) in names.iter().zip(&values[places.cells.len()..]) {
+                    cells.add(name.as_bytes(), value);
                 }
-                if rows.options.has_id_from_row() {
-                    let mut cells = Cells::default();
-                    for (name, chunk) in names.iter().zip(&chunks[places.cells.len()..]) {
-                        cells.add(name.as_bytes(), &chunk[at]);
-                    }
-                    rows.hash_row(rows.lines, cells)?;
-                }
-                rows.table_row(rows.lines, &places, |index| &chunks[index][at])?;
+                rows.hash_row(cells);
             }
+            rows.table_row(rows.lines, &places, |index| &values[index])
+        })?;
+    }
+    Ok(())
+}
+
+/// Calls `take` with the wanted values of each row of a row group.
+fn read_group(
+    file: &Arc<File>,
+    group: &RowGroupMetaData,
+    wanted: &[Wanted],
+    rows: &mut Rows<'_>,
+    take: impl Fn(&[Value<'static>], &mut Rows<'_>) -> Result<(), ReadError>,
+) -> Result<(), ReadError> {
+    let miscounted = || damaged("a column has the wrong number of rows");
+    let length = usize::try_from(group.num_rows()).map_err(damaged)?;
+    let budget = Budget::new(wanted.len());
+    let columns = wanted.iter().map(|field| {
+        let pages = parquet_pages::open(file, group.column(field.column), &budget)?;
+        Ok(column_values(
+            pages,
+            field.meaning,
+            field.level,
+            field.detail,
+        ))
+    });
+    let mut columns: Vec<_> = columns.collect::<Result<_, _>>().map_err(unreadable)?;
+    let mut values = vec![Value::Null; wanted.len()];
+    for rows_left in (0..length).rev() {
+        rows.lines += 1;
+        let mut room = READ_BYTES_MAX;
+        for ((value, next), field) in values.iter_mut().zip(&mut columns).zip(wanted) {
+            *value = next(&mut room)
+                .map_err(unreadable)?
+                .ok_or_else(miscounted)?;
+            if rows_left == 0 && next(&mut 0).map_err(unreadable)?.is_some() {
+                return Err(miscounted());
+            }
+            respell(value, field, rows)?;
+        }
+        if room == 0 {
+            rows.invalid(rows.lines, &Problem::TooLong)?;
+        } else {
+            take(&values, rows)?;
         }
     }
     Ok(())
+}
+
+fn unreadable(error: ParquetError) -> ReadError {
+    match error {
+        ParquetError::External(why) if why.is::<TooLarge>() => ReadError::File(why.to_string()),
+        error => damaged(error),
+    }
 }
 
 fn damaged(error: impl std::fmt::Display) -> ReadError {

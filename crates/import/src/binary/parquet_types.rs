@@ -2,6 +2,8 @@
 //!
 //! Invariant: an integer, a decimal and a UUID have the text that a database would export for them.
 
+use std::sync::Arc;
+
 use jiff::SignedDuration;
 use jiff::civil::{DateTime, Time};
 use num_bigint::{BigInt, Sign};
@@ -12,15 +14,18 @@ use parquet::errors::ParquetError;
 use parquet::schema::types::ColumnDescriptor;
 
 use super::float::{number, shortest};
+use super::parquet_pages::Pace;
 use crate::time::Moment;
 use crate::value::Value;
 
-/// Rows that are decoded at once.
-pub(super) const CHUNK_ROWS: usize = 4096;
+/// Maximum size of a stored decimal, whose conversion takes quadratic time. It has 2,400 digits.
+const DECIMAL_BYTES_MAX: usize = 1024;
 const DAY_SECONDS: i64 = 86_400;
 const SECOND_NANOS: i64 = 1_000_000_000;
 
-type Values = Result<Vec<Value<'static>>, ParquetError>;
+/// Returns the next value of a column, or `None` at its end. Text is subtracted from the argument,
+/// the room that the row has left; text that uses up the room is not copied, and reads as null.
+pub(super) type Values = Box<dyn FnMut(&mut usize) -> Result<Option<Value<'static>>, ParquetError>>;
 
 /// What the stored numbers or bytes of a column mean.
 #[derive(Clone, Copy, PartialEq)]
@@ -141,25 +146,67 @@ pub(super) fn meaning(column: &ColumnDescriptor) -> Option<Meaning> {
     )
 }
 
-/// Decodes the next values of a column. Values below the definition level `level` are null.
-pub(super) fn chunk(
-    reader: &mut ColumnReader,
+/// The values of a column. Those below the definition level `level` are null.
+pub(super) fn column_values(
+    (reader, pace): (ColumnReader, Arc<Pace>),
     meaning: Meaning,
     level: i16,
     detail: Detail,
 ) -> Values {
-    let text = |text: String| Value::Text(text.into_bytes().into());
     let is_stored = detail == Detail::Stored;
-    let digits = |digits: String| {
-        if is_stored {
-            Value::Number(without_zeros(&digits).to_owned().into())
-        } else {
-            text(digits)
+    match reader {
+        ColumnReader::Int32ColumnReader(column) => values(column, pace, level, move |&n, _| {
+            integer(n.into(), n.cast_unsigned().into(), meaning, detail)
+        }),
+        ColumnReader::Int64ColumnReader(column) => values(column, pace, level, move |&n, _| {
+            integer(n, n.cast_unsigned(), meaning, detail)
+        }),
+        ColumnReader::Int96ColumnReader(column) => values(column, pace, level, move |n, _| {
+            // The first eight bytes of an INT96 are the nanoseconds since midnight.
+            let of_day = i64::from(n.data()[1]) << 32 | i64::from(n.data()[0]);
+            let (_, nanoseconds) = split(of_day, SECOND_NANOS, detail);
+            time((n.to_seconds(), nanoseconds), false)
+        }),
+        ColumnReader::BoolColumnReader(column) => {
+            values(column, pace, level, |flag, _| text(flag.to_string()))
         }
-    };
-    let integer = |signed: i64, unsigned: u64| match meaning {
-        Meaning::Unsigned => digits(unsigned.to_string()),
-        Meaning::Decimal(places) => digits(decimal(&signed.into(), places.into())),
+        ColumnReader::FloatColumnReader(column) => {
+            let convert = if is_stored { shortest } else { number };
+            values(column, pace, level, move |&n, _| convert(n, 2_f64.powi(24)))
+        }
+        ColumnReader::DoubleColumnReader(column) => {
+            let convert = if is_stored { shortest } else { number };
+            values(column, pace, level, move |&n, _| convert(n, 2_f64.powi(53)))
+        }
+        ColumnReader::ByteArrayColumnReader(column) => {
+            values(column, pace, level, move |array, room| {
+                bytes(array.data(), room, meaning, detail)
+            })
+        }
+        ColumnReader::FixedLenByteArrayColumnReader(column) => {
+            values(column, pace, level, move |array, room| {
+                bytes(array.data(), room, meaning, detail)
+            })
+        }
+    }
+}
+
+fn text(text: String) -> Value<'static> {
+    Value::Text(text.into_bytes().into())
+}
+
+fn digits(digits: String, detail: Detail) -> Value<'static> {
+    if detail == Detail::Stored {
+        Value::Number(without_zeros(&digits).to_owned().into())
+    } else {
+        text(digits)
+    }
+}
+
+fn integer(signed: i64, unsigned: u64, meaning: Meaning, detail: Detail) -> Value<'static> {
+    match meaning {
+        Meaning::Unsigned => digits(unsigned.to_string(), detail),
+        Meaning::Decimal(places) => digits(decimal(&signed.into(), places.into()), detail),
         Meaning::Date => time((signed.saturating_mul(DAY_SECONDS), 0), false),
         Meaning::Time { per_second, is_utc } => time(split(signed, per_second, detail), is_utc),
         Meaning::Clock(per_second) => {
@@ -169,45 +216,23 @@ pub(super) fn chunk(
                 text(clock.to_string())
             })
         }
-        _ => digits(signed.to_string()),
-    };
-    let bytes = |bytes: &[u8]| match meaning {
-        Meaning::Decimal(places) => {
-            digits(decimal(&BigInt::from_signed_bytes_be(bytes), places.into()))
+        _ => digits(signed.to_string(), detail),
+    }
+}
+
+fn bytes(bytes: &[u8], room: &mut usize, meaning: Meaning, detail: Detail) -> Value<'static> {
+    *room = room.saturating_sub(bytes.len());
+    match meaning {
+        _ if *room == 0 => Value::Null,
+        Meaning::Decimal(_) if bytes.len() > DECIMAL_BYTES_MAX => {
+            Value::Unusable("is a decimal of more than 2,400 digits; export it as text")
         }
+        Meaning::Decimal(places) => digits(
+            decimal(&BigInt::from_signed_bytes_be(bytes), places.into()),
+            detail,
+        ),
         Meaning::Uuid => text(uuid(bytes)),
         _ => Value::Text(bytes.to_vec().into()),
-    };
-    match reader {
-        ColumnReader::Int32ColumnReader(column) => values(column, level, |n| {
-            integer(n.into(), n.cast_unsigned().into())
-        }),
-        ColumnReader::Int64ColumnReader(column) => {
-            values(column, level, |n| integer(n, n.cast_unsigned()))
-        }
-        ColumnReader::Int96ColumnReader(column) => values(column, level, |n| {
-            // The first eight bytes of an INT96 are the nanoseconds since midnight.
-            let of_day = i64::from(n.data()[1]) << 32 | i64::from(n.data()[0]);
-            let (_, nanoseconds) = split(of_day, SECOND_NANOS, detail);
-            time((n.to_seconds(), nanoseconds), false)
-        }),
-        ColumnReader::BoolColumnReader(column) => {
-            values(column, level, |flag| text(flag.to_string()))
-        }
-        ColumnReader::FloatColumnReader(column) => {
-            let convert = if is_stored { shortest } else { number };
-            values(column, level, |n| convert(n, 2_f64.powi(24)))
-        }
-        ColumnReader::DoubleColumnReader(column) => {
-            let convert = if is_stored { shortest } else { number };
-            values(column, level, |n| convert(n, 2_f64.powi(53)))
-        }
-        ColumnReader::ByteArrayColumnReader(column) => {
-            values(column, level, |array| bytes(array.data()))
-        }
-        ColumnReader::FixedLenByteArrayColumnReader(column) => {
-            values(column, level, |array| bytes(array.data()))
-        }
     }
 }
 
@@ -220,19 +245,27 @@ fn split(parts: i64, per_second: i64, detail: Detail) -> (i64, i32) {
     )
 }
 
+/// Converts one value at a time, because a whole batch may refer to one long dictionary entry.
 fn values<T: DataType>(
-    reader: &mut ColumnReaderImpl<T>,
+    mut reader: ColumnReaderImpl<T>,
+    pace: Arc<Pace>,
     level: i16,
-    convert: impl Fn(T::T) -> Value<'static>,
+    convert: impl Fn(&T::T, &mut usize) -> Value<'static> + 'static,
 ) -> Values {
     let (mut levels, mut stored) = (Vec::new(), Vec::new());
-    let (count, ..) = reader.read_records(CHUNK_ROWS, Some(&mut levels), None, &mut stored)?;
-    let mut stored = stored.into_iter().map(convert);
-    let values = (0..count).map_while(|row| match levels.get(row) {
-        Some(&found) if found < level => Some(Value::Null),
-        _ => stored.next(),
-    });
-    Ok(values.collect())
+    let (mut rows, mut next) = (0..0, 0);
+    Box::new(move |room| {
+        if rows.is_empty() {
+            (rows, next) = (0..pace.read(&mut reader, &mut levels, &mut stored)?, 0);
+        }
+        Ok(rows.next().and_then(|row| match levels.get(row) {
+            Some(&found) if found < level => Some(Value::Null),
+            _ => {
+                next += 1;
+                stored.get(next - 1).map(|value| convert(value, room))
+            }
+        }))
+    })
 }
 
 /// A number without the zeros at the end of its fraction.

@@ -2,6 +2,7 @@
 //!
 //! Invariant: if several sheets match, that is an error; the reader never picks one.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::BufReader;
@@ -11,24 +12,46 @@ use jiff::Unit;
 use jiff::civil::Time;
 
 use super::float::{number, shortest};
-use crate::amount::currency_of_format;
+use super::xlsx_meter::{Metered, Step};
+use crate::amount::{ONE_CURRENCY, currency_of_format};
+use crate::archive::Archive;
 use crate::columns::ColumnMap;
 use crate::names::is_named;
 use crate::options::Role;
-use crate::quote::listed;
-use crate::rows::Rows;
+use crate::quote::{listed, shown};
+use crate::rows::{Rows, is_label};
 use crate::table::Record;
 use crate::table::header::{self, Header, SEARCHED_MAX};
 use crate::time::{Epoch, Moment, standard};
 use crate::value::{NOT_TEXT, Value};
-use crate::{Format, Options, ReadError, Warning};
+use crate::{Format, Options, Problem, ROW_BYTES_MAX, ReadError};
 
 /// Excel keeps 15 digits of a number.
 const EXACT_BELOW: f64 = 1e15;
 /// Excel's maximum number of columns.
 const COLUMNS_MAX: usize = 16_384;
+/// Maximum number of sheets that are searched for the header.
+const SHEETS_MAX: usize = 1000;
+/// Maximum number of cells that are read, which bounds the time. The empty cells before the last
+/// cell of a row or of the header count too.
+const CELLS_MAX: usize = 1_000_000_000;
+/// Maximum size of the rows of other sheets that are kept to explain a missing header.
+const KEPT_BYTES_MAX: usize = 16 << 20;
+/// A formula of more bytes than this counts towards `LONG_FORMULAS_BYTES_MAX`.
+const SHORT_FORMULA_BYTES: usize = 1024;
+/// Maximum size of a sheet's long formulas. The library keeps those that cells may share.
+const LONG_FORMULAS_BYTES_MAX: usize = 128 << 20;
 
-type Workbook = Xlsx<BufReader<File>>;
+const UNCALCULATED: &str = "has formulas whose stored result is 0, as pandas and XlsxWriter leave \
+    those that were never calculated; recalculate the workbook in a spreadsheet and save it. If \
+    the results are right, add --literal 0";
+
+struct Workbook<'f> {
+    xlsx: Xlsx<BufReader<Metered<'f>>>,
+    step: &'f Cell<Step>,
+    /// The cells that have been read, of all sheets.
+    cells: usize,
+}
 
 /// Cell data that the text of a row does not capture, by column index.
 #[derive(Default)]
@@ -39,6 +62,8 @@ struct Extras {
     stored: Vec<(usize, Value<'static>)>,
     /// The formulas, and whether their stored result is 0.
     formulas: Vec<(usize, bool)>,
+    /// Whether text was left out, because the row has more than `ROW_BYTES_MAX`.
+    is_too_long: bool,
 }
 
 /// Tracks the formula results of a wanted column. A single 0 may be real; two zeros, or only zeros,
@@ -58,22 +83,38 @@ impl Formulas {
         self.zero = self.zero.or(is_zero.then_some(line));
     }
 
-    /// The line of the first formula that seems never to have been calculated, and the warning.
-    fn uncalculated(&self, role: Role, is_at_end: bool) -> Option<(u64, Warning)> {
-        let are_all_zero = is_at_end && !self.has_result;
-        let kind = match role {
-            // Amounts are often 0, so warn only if all results are.
-            Role::Amount => are_all_zero.then_some(Warning::UncalculatedAmounts),
-            _ => (self.has_two_zeros || are_all_zero).then_some(Warning::Uncalculated),
-        };
-        self.zero.zip(kind)
+    /// The line of the first formula that seems never to have been calculated. Amounts and
+    /// dimensions are often 0, so all their results must be.
+    fn uncalculated(&self, role: Role) -> Option<u64> {
+        (self.zero).filter(|_| !self.has_result || self.has_two_zeros && !role.takes_stored())
     }
 }
 
-pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
-    let mut book = Xlsx::new(BufReader::new(file)).map_err(damaged)?;
+pub(super) fn read(file: &File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+    // The library has the better message for a file that is no zip archive.
+    let texts = Archive::open(file).map(|mut archive| archive.starts_of("sharedstrings.xml"));
+    let step = &Cell::new(Step::Opening);
+    let metered = Metered::new(file, step, texts.unwrap_or_default());
+    let read = Xlsx::new(BufReader::new(metered)).map_err(damaged);
+    let read = read.and_then(|xlsx| {
+        read_sheet(
+            &mut Workbook {
+                xlsx,
+                step,
+                cells: 0,
+            },
+            rows,
+        )
+    });
+    match step.get() {
+        Step::Refused(why) => Err(ReadError::File(why.to_owned())),
+        _ => read,
+    }
+}
+
+fn read_sheet(book: &mut Workbook<'_>, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     let options = rows.options;
-    let (sheet, first, above) = choose(&mut book, rows)?;
+    let (sheet, first, above) = choose(book, rows)?;
     let (mut header, skipped) = if options.no_header {
         (Header::numbered(&first, rows)?, options.skip_lines)
     } else {
@@ -82,49 +123,49 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     rows.detected.sheet = Some(sheet.clone());
     rows.begin(Format::Xlsx)?;
     if let Some(times) = &mut rows.times {
-        times.set_epoch(epoch(&book, options));
+        times.set_epoch(epoch(book, options));
     }
     let mut formulas = vec![Formulas::default(); header.places.cells.len()];
     let ColumnMap { names, roles, .. } = header.places.clone();
-    let warn = |formulas: &[Formulas], is_at_end, rows: &mut Rows<'_>| {
-        for ((formulas, name), role) in formulas.iter().zip(&names).zip(&roles) {
-            if let Some((line, kind)) = formulas.uncalculated(*role, is_at_end) {
-                rows.warn(line, kind, name.as_bytes())?;
-            }
+    each_row(book, &sheet, skipped, options, &mut |record, extras| {
+        rows.lines = record.line;
+        if extras.is_too_long {
+            return rows.invalid(record.line, &Problem::TooLong).map(|()| true);
         }
-        Ok::<_, ReadError>(())
-    };
-    each_row(
-        &mut book,
-        &sheet,
-        skipped,
-        options,
-        &mut |record, extras| {
-            rows.lines = record.line;
-            // A sheet does not store the empty cells at the end of a row.
-            (record.len()..header.width).for_each(|_| record.end_cell());
-            if header.absorbs(record, rows)? {
-                return Ok(true);
-            }
-            for (formulas, at) in formulas.iter_mut().zip(&header.places.cells) {
-                let found = extras.formulas.iter().filter(|(column, _)| column == at);
-                found.for_each(|(_, is_zero)| formulas.add(record.line, *is_zero));
-            }
-            warn(&formulas, false, rows)?;
-            let value = |at: usize, role: Role| {
-                let other = extras.value(at, role);
-                other.unwrap_or_else(|| Value::Text(record.cell(at).into()))
-            };
-            header.row(record, value, rows).map(|()| true)
-        },
-    )?;
-    warn(&formulas, true, rows)?;
-    check_currencies(&mut book, &sheet, &header.places, skipped, rows)
+        // A sheet does not store the empty cells at the end of a row.
+        (record.len()..header.width).for_each(|_| record.end_cell());
+        if header.absorbs(record, rows)? {
+            return Ok(true);
+        }
+        for (formulas, at) in formulas.iter_mut().zip(&header.places.cells) {
+            // A row of totals is left out, whatever its formulas give.
+            let counts = |column| column == at && !record.cells().any(is_label);
+            let found = extras.formulas.iter().filter(|(column, _)| counts(column));
+            found.for_each(|(_, is_zero)| formulas.add(record.line, *is_zero));
+        }
+        let value = |at: usize, role: Role| {
+            let other = extras.value(at, role);
+            other.unwrap_or_else(|| Value::Text(record.cell(at).into()))
+        };
+        header.row(record, value, rows).map(|()| true)
+    })?;
+    for ((formulas, name), role) in formulas.iter().zip(names).zip(roles) {
+        if let Some(line) = formulas
+            .uncalculated(role)
+            .filter(|_| !options.is_literal(b"0"))
+        {
+            return Err(ReadError::Line(
+                line,
+                format!("{} {UNCALCULATED}", shown(name)),
+            ));
+        }
+    }
+    check_currencies(book, &sheet, &header.places, skipped, rows)
 }
 
-/// Warns if the number formats of an amount column have several currencies after line `skipped`.
+/// Fails if the number formats of an amount column have several currencies after line `skipped`.
 fn check_currencies(
-    book: &mut Workbook,
+    book: &mut Workbook<'_>,
     sheet: &str,
     places: &ColumnMap,
     skipped: u64,
@@ -133,7 +174,8 @@ fn check_currencies(
     let columns = places.cells.iter().zip(&places.roles);
     let amounts = columns.filter(|(_, role)| **role == Role::Amount);
     let mut firsts = BTreeMap::from_iter(amounts.map(|(column, _)| (*column, "")));
-    let mut cells = book.worksheet_cells_reader(sheet).map_err(damaged)?;
+    book.step.set(Step::NextCell);
+    let mut cells = book.xlsx.worksheet_cells_reader(sheet).map_err(damaged)?;
     let formats = cells
         .styles()
         .iter()
@@ -146,13 +188,18 @@ fn check_currencies(
     if firsts.is_empty() || different.len() < 2 {
         return Ok(());
     }
+    // The first pass has measured every cell, and this one skips many of them in one call.
+    book.step.set(Step::Measured);
     while let Some((row, column, style)) = cells.next_style_id().map_err(damaged)? {
         let (line, currency) = (u64::from(row) + 1, currencies[style].as_str());
         let is_read = (skipped + 1..=rows.lines).contains(&line) && !currency.is_empty();
         match firsts.get_mut(&(column as usize)).filter(|_| is_read) {
             Some(first) if first.is_empty() => *first = currency,
             Some(first) if *first != currency => {
-                return rows.warn(line, Warning::Currencies, currency.as_bytes());
+                let [currency, first] = [currency, *first].map(shown);
+                let why =
+                    format!("the currency is {currency}, but above it is {first}; {ONE_CURRENCY}");
+                return Err(ReadError::Line(line, why));
             }
             _ => {}
         }
@@ -161,6 +208,42 @@ fn check_currencies(
 }
 
 impl Extras {
+    /// Appends a cell to `record`. `stored` is its value as an amount or a dimension.
+    fn add(&mut self, record: &mut Record, value: Value<'_>, stored: Option<Value<'static>>) {
+        let column = record.len();
+        self.stored.extend(stored.map(|value| (column, value)));
+        let other = match value {
+            Value::Text(text) if record.text.len() + text.len() > ROW_BYTES_MAX => {
+                self.is_too_long = true;
+                None
+            }
+            Value::Text(text) => {
+                record.text.extend_from_slice(&text);
+                None
+            }
+            Value::Time(moment) => Some(Value::Time(moment)),
+            Value::Unusable(why) => Some(Value::Unusable(why)),
+            Value::Null
+            | Value::Missing
+            | Value::Joined(_)
+            | Value::Number(_)
+            | Value::Rounded(_) => None,
+        };
+        if let Some(other) = other {
+            // The row must not seem blank.
+            record.text.push(b'?');
+            self.others.push((column, other));
+        }
+        record.end_cell();
+    }
+
+    fn clear(&mut self) {
+        self.others.clear();
+        self.stored.clear();
+        self.formulas.clear();
+        self.is_too_long = false;
+    }
+
     /// The typed value of a cell for `role`; `None` if the record's text applies.
     fn value(&self, column: usize, role: Role) -> Option<Value<'static>> {
         let is_computed = || self.formulas.iter().any(|(at, _)| *at == column);
@@ -184,8 +267,8 @@ fn in_column(cells: &[(usize, Value<'static>)], column: usize) -> Option<Value<'
     Some(cells[at.ok()?].1.clone())
 }
 
-fn epoch(book: &Workbook, options: &Options) -> Epoch {
-    let mut epoch = if book.has_1904_epoch() {
+fn epoch(book: &Workbook<'_>, options: &Options) -> Epoch {
+    let mut epoch = if book.xlsx.has_1904_epoch() {
         Epoch::OF_1904
     } else {
         Epoch::OF_1900
@@ -202,10 +285,11 @@ fn damaged(error: XlsxError) -> ReadError {
 
 /// The only sheet with the wanted columns, its header or first row, and the preceding records.
 fn choose(
-    book: &mut Workbook,
+    book: &mut Workbook<'_>,
     rows: &Rows<'_>,
 ) -> Result<(String, Record, Vec<Record>), ReadError> {
     let sheets = book
+        .xlsx
         .sheets_metadata()
         .iter()
         .filter(|sheet| match &rows.options.sheet {
@@ -214,34 +298,42 @@ fn choose(
         });
     let sheets: Vec<String> = sheets.map(|sheet| sheet.name.clone()).collect();
     if sheets.is_empty() {
-        let all = listed(&book.sheet_names());
+        let all = listed(&book.xlsx.sheet_names());
         return Err(ReadError::File(format!(
             "--sheet must name one of its sheets: {all}"
         )));
     }
-    let (mut fitting, mut others) = (Vec::new(), Vec::new());
+    if sheets.len() > SHEETS_MAX {
+        let why = format!("it has more than {SHEETS_MAX} sheets; name one with --sheet");
+        return Err(ReadError::File(why));
+    }
+    let (mut chosen, mut fitting) = (None, Vec::new());
+    let (mut others, mut other_bytes) = (Vec::new(), 0);
     for sheet in sheets {
         match top(book, &sheet, rows)? {
-            (Some(first), above) => fitting.push((sheet, first, above)),
-            (None, records) => others.extend(records),
+            (Some(first), above) => {
+                fitting.push(sheet.clone());
+                chosen = (fitting.len() == 1).then_some((sheet, first, above));
+            }
+            (None, records) => others.extend(records.into_iter().take_while(|record| {
+                other_bytes += record.text.len() + record.len() * size_of::<usize>();
+                other_bytes <= KEPT_BYTES_MAX
+            })),
         }
     }
     if fitting.len() > 1 {
-        let names: Vec<String> = fitting.into_iter().map(|(name, ..)| name).collect();
         let why = format!(
             "the sheets {} have the columns; load each with --sheet",
-            listed(&names)
+            listed(&fitting)
         );
         return Err(ReadError::File(why));
     }
-    fitting
-        .pop()
-        .ok_or_else(|| header::not_found(others.iter(), rows))
+    chosen.ok_or_else(|| header::not_found(others.iter(), rows))
 }
 
 /// The header or first row of a sheet, if it has one, and the records above it.
 fn top(
-    book: &mut Workbook,
+    book: &mut Workbook<'_>,
     sheet: &str,
     rows: &Rows<'_>,
 ) -> Result<(Option<Record>, Vec<Record>), ReadError> {
@@ -252,8 +344,12 @@ fn top(
         sheet,
         options.skip_lines,
         options,
-        &mut |record, _| {
+        &mut |record, extras| {
             if rows.options.no_header || header::has_columns(record, rows) {
+                if extras.is_too_long {
+                    let why = format!("the first row is {}; shorten it", Problem::TooLong);
+                    return Err(ReadError::Line(record.line, why));
+                }
                 first = Some(record.clone());
             } else {
                 above.push(record.clone());
@@ -266,27 +362,34 @@ fn top(
 
 /// Calls `take` with each non-blank row after the first `skipped`, until it returns false.
 fn each_row(
-    book: &mut Workbook,
+    book: &mut Workbook<'_>,
     sheet: &str,
     skipped: u64,
     options: &Options,
     take: &mut impl FnMut(&mut Record, &Extras) -> Result<bool, ReadError>,
 ) -> Result<(), ReadError> {
     let epoch = epoch(book, options);
-    let mut cells = book.worksheet_cells_reader(sheet).map_err(damaged)?;
+    book.step.set(Step::NextCell);
+    let mut cells = book.xlsx.worksheet_cells_reader(sheet).map_err(damaged)?;
     let (mut record, mut extras) = (Record::default(), Extras::default());
+    let mut formula_bytes = 0;
     loop {
+        book.step.set(Step::NextCell);
         let cell = cells.next_cell_with_formula().map_err(damaged)?;
         let line = cell.as_ref().map(|cell| u64::from(cell.pos.0) + 1);
         if line != Some(record.line) {
-            let is_row = record.line > skipped && !record.text.trim_ascii().is_empty();
-            if is_row && !take(&mut record, &extras)? {
+            let is_filled = extras.is_too_long || !record.text.trim_ascii().is_empty();
+            if record.line > skipped && is_filled && !take(&mut record, &extras)? {
                 return Ok(());
             }
+            book.cells += record.len();
+            if book.cells > CELLS_MAX {
+                let why = "the rows span more than a billion cells; delete the stray cells far to \
+                           the right, or save the sheet as CSV";
+                return Err(ReadError::Line(record.line, why.to_owned()));
+            }
             record.clear();
-            extras.others.clear();
-            extras.stored.clear();
-            extras.formulas.clear();
+            extras.clear();
         }
         let (Some(cell), Some(line)) = (cell, line) else {
             return Ok(());
@@ -298,33 +401,16 @@ fn each_row(
         }
         (record.len()..column).for_each(|_| record.end_cell());
         let value = value(&cell.value, cell.formula.is_some(), epoch);
-        if cell.formula.is_some() {
+        if let Some(formula) = &cell.formula {
             extras.formulas.push((column, value.filled() == Some(b"0")));
-        }
-        if options.readings.is_some() {
-            extras
-                .stored
-                .extend(stored(&cell.value).map(|value| (column, value)));
-        }
-        let other = match value {
-            Value::Text(text) => {
-                record.text.extend_from_slice(&text);
-                None
+            formula_bytes += formula.len() * usize::from(formula.len() > SHORT_FORMULA_BYTES);
+            if formula_bytes > LONG_FORMULAS_BYTES_MAX {
+                let why = "the long formulas have more than 128 MiB; save the sheet as CSV";
+                return Err(ReadError::Line(line, why.to_owned()));
             }
-            Value::Time(moment) => Some(Value::Time(moment)),
-            Value::Unusable(why) => Some(Value::Unusable(why)),
-            Value::Null
-            | Value::Missing
-            | Value::Joined(_)
-            | Value::Number(_)
-            | Value::Rounded(_) => None,
-        };
-        if let Some(other) = other {
-            // The row must not seem blank.
-            record.text.push(b'?');
-            extras.others.push((column, other));
         }
-        record.end_cell();
+        let stored = options.readings.as_ref().and_then(|_| stored(&cell.value));
+        extras.add(&mut record, value, stored);
     }
 }
 

@@ -51,18 +51,16 @@ pub(super) fn key<'j>(object: &Members<'j>, role: Role, rows: &Rows<'_>) -> Opti
     }
 }
 
-/// The attribute `revision`, which `POST /readings` reads too.
-pub(super) fn revision(object: &Members<'_>) -> Result<Option<u64>, &'static str> {
+/// Notes the attribute `revision`, which `POST /readings` reads too.
+pub(super) fn note_revision(object: &Members<'_>, rows: &mut Rows<'_>) {
     let value = find(object, "revision", Role::Id);
     let digits = value
         .filled()
         .filter(|bytes| bytes.iter().all(u8::is_ascii_digit));
     let number = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
-    match (number, value) {
-        (Some(number @ ..=REVISION_MAX), _) => Ok(Some(number)),
-        (_, Value::Null | Value::Missing) => Ok(None),
-        _ => Err("must be a whole number below 2^63; --revision N replaces it"),
-    }
+    let revision = number.filter(|number| *number <= REVISION_MAX);
+    let is_invalid = revision.is_none() && !matches!(value, Value::Null | Value::Missing);
+    (rows.context.revision, rows.context.has_invalid_revision) = (revision, is_invalid);
 }
 
 pub(super) fn take(line: u64, json: &str, rows: &mut Rows<'_>) -> Result<(), ReadError> {

@@ -69,10 +69,10 @@ impl Fields {
             self.has_own_row = is_own_row(&object, rows);
         }
         // Readings always follow the CloudEvent rules: no older load has counted them by columns.
-        rows.is_cloud_event = is_cloud_event && rows.options.readings.is_some();
-        rows.own_revision = Ok(None);
-        if rows.is_cloud_event {
-            rows.own_revision = cloud_event::revision(&object);
+        rows.context.is_cloud_event = is_cloud_event && rows.options.readings.is_some();
+        (rows.context.revision, rows.context.has_invalid_revision) = (None, false);
+        if rows.context.is_cloud_event {
+            cloud_event::note_revision(&object, rows);
             return self.take_plain(line, &object, rows).map(|()| None);
         } else if is_cloud_event {
             if self.takes_cloud_event(&object, rows)? {
@@ -139,7 +139,10 @@ impl Fields {
         }
         if rows.reads_shown() {
             rows.note_shown(|name, role| find(object, name, role));
-            rows.shown.amounts.extend(posted::shown_amounts(object));
+            rows.context
+                .shown
+                .amounts
+                .extend(posted::shown_amounts(object));
         }
         rows.row(line, |at| {
             at.checked_sub(keys)
@@ -182,7 +185,7 @@ impl Fields {
             Plain::Some => false,
             Plain::None | Plain::NoneYet => true,
         };
-        is_open && !self.has_own_row && !self.is_inside && rows.element.is_none()
+        is_open && !self.has_own_row && !self.is_inside && rows.context.element.is_none()
     }
 
     fn array_of_rows<'j>(&self, object: &Members<'j>, rows: &Rows<'_>) -> Option<&'j str> {
@@ -235,7 +238,7 @@ fn key<'v, 'r: 'v>(
     rows: &mut Rows<'r>,
 ) -> Result<Value<'v>, ReadError> {
     let (role, path) = (rows.options.role(at), rows.path);
-    if rows.is_cloud_event
+    if rows.context.is_cloud_event
         && let Some(value) = cloud_event::key(object, role, rows)
     {
         return Ok(value);

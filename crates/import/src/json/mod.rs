@@ -133,14 +133,14 @@ fn read_values(
         if !is_pair {
             rows.lines = line;
         }
-        match (byte, rows.element) {
+        match (byte, rows.context.element) {
             (b'\n' | b'\r', _) => line += u64::from(!is_pair),
             (b' ' | b'\t' | b',', _) => {}
-            (b'[', None) => rows.element = Some(0),
-            (b']', Some(_)) => rows.element = None,
+            (b'[', None) => rows.context.element = Some(0),
+            (b']', Some(_)) => rows.context.element = None,
             (0xef, None) if text.head()?.starts_with(BYTE_ORDER_MARK.as_bytes()) => text.consume(2),
             _ => {
-                rows.element = rows.element.map(|number| number + 1);
+                rows.context.element = rows.context.element.map(|number| number + 1);
                 read_value(text, fields, rows)?;
                 line = rows.lines;
                 continue;
@@ -148,7 +148,7 @@ fn read_values(
         }
         text.consume(1);
     }
-    match rows.element {
+    match rows.context.element {
         Some(_) => Err(unfinished(rows.lines, "the JSON array")),
         None => Ok(()),
     }

@@ -65,7 +65,7 @@ fn search(
             0 => format!("{name:.200}"),
             _ => format!("{path}.{name:.200}"),
         };
-        let is_list = rows.element.is_none()
+        let is_list = rows.context.element.is_none()
             && json.starts_with('[')
             && names_rows(&name)
             && json.contains(',');
@@ -98,7 +98,7 @@ fn may_be_rows(json: &str, rows: &Rows<'_>) -> bool {
     let has_id = |first: Members<'_>| paths(&first).iter().any(|(path, _)| is_id(path, rows));
     let mut inner = objects(json);
     inner.next().is_some_and(has_id)
-        || rows.element.is_none()
+        || rows.context.element.is_none()
             && (inner.next().is_some() || elements.trim_start().starts_with('['))
 }
 

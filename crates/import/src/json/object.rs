@@ -20,6 +20,9 @@ use headcount_parse::{Written, value_at};
 /// Maximum depth of the paths that are listed.
 const LISTED_DEPTH_MAX: usize = 3;
 
+/// Room for this many members spares most rows the growth of their list.
+const USUAL_MEMBERS: usize = 16;
+
 /// Maximum size in bytes of a time that is an object, which bounds its depth.
 const DATE_BYTES_MAX: usize = 256;
 
@@ -48,7 +51,7 @@ impl<'de> Visitor<'de> for MembersVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Members<'de>, A::Error> {
-        let mut members = Vec::new();
+        let mut members = Vec::with_capacity(USUAL_MEMBERS);
         while let Some((name, value)) = object.next_entry::<&RawValue, &RawValue>()? {
             members.extend(string(name.get()).map(|name| (name, value.get())));
         }

@@ -15,7 +15,8 @@ use crate::amount::TOO_LARGE;
 use crate::options::Role;
 use crate::quote::shown;
 use crate::rows::Rows;
-use crate::rows::{NO_DIMENSION, Posted, amount_of};
+use crate::rows::{NO_DIMENSION, amount_of};
+use crate::survey::Posted;
 use crate::value::Value;
 use crate::{NamedColumn, Problem, ReadError};
 
@@ -57,7 +58,7 @@ pub(super) fn take(
 ) -> Result<(), ReadError> {
     let is_lacking = |key: &Value<'_>| key.spelt().is_ok_and(|text| text.is_empty());
     let lacking = keys.iter().position(is_lacking);
-    rows.posted = match (parse(object), lacking.map(|at| rows.options.role(at))) {
+    rows.context.posted = match (parse(object), lacking.map(|at| rows.options.role(at))) {
         (Ok(posted), None) => posted,
         (Err(problem), _) => return rows.invalid(line, &problem),
         (_, Some(role)) => {
@@ -69,7 +70,7 @@ pub(super) fn take(
             return rows.invalid(line, &Problem::Unusable("the reading", why));
         }
     };
-    rows.own_revision = cloud_event::revision(object);
+    cloud_event::note_revision(object, rows);
     rows.row(line, |at| &keys[at])
 }
 

@@ -54,7 +54,7 @@ impl More {
         let seen = &self.seen[..rows.options.meters()];
         let name = rows.wanted[rows.options.keys() + seen.iter().position(|is_seen| !is_seen)?];
         let has_any = seen.contains(&true);
-        if rows.options.nulls.is_empty() && !(rows.is_cloud_event && has_any) {
+        if rows.options.nulls.is_empty() && !(rows.context.is_cloud_event && has_any) {
             return Some(Problem::NoField(missing(name, object, rows)));
         }
         if !has_any && self.no_value.is_none() {
@@ -82,8 +82,8 @@ impl More {
 
 /// Hashes the flattened fields of a row for `--id-from-row`.
 pub(super) fn hash(line: u64, object: &Members<'_>, rows: &mut Rows<'_>) -> Result<(), ReadError> {
-    let may_be_around = rows.options.time.is_none() && rows.element.is_none();
-    let array = only_array(object).filter(|_| may_be_around && !rows.is_cloud_event);
+    let may_be_around = rows.options.time.is_none() && rows.context.element.is_none();
+    let array = only_array(object).filter(|_| may_be_around && !rows.context.is_cloud_event);
     if array.is_some_and(|array| objects(array).next().is_some()) {
         let why = "this may be a row, or have the rows in its array; add the --time-column of the \
                    load, which tells";
@@ -93,7 +93,8 @@ pub(super) fn hash(line: u64, object: &Members<'_>, rows: &mut Rows<'_>) -> Resu
     for (name, json) in object {
         add(name, json, 1, &mut cells);
     }
-    rows.hash_row(line, cells)
+    rows.hash_row(cells);
+    Ok(())
 }
 
 fn add(path: &[u8], json: &str, depth: usize, cells: &mut Cells) {

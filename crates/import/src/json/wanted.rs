@@ -37,7 +37,7 @@ pub(super) fn missing(path: &str, object: &Members<'_>, rows: &Rows<'_>) -> Stri
             kind: Kind::Array,
         },
     ] = &nested[..]
-        && rows.element.is_none()
+        && rows.context.element.is_none()
         && own.contains(name)
         && !own.iter().any(|name| rows.is_wanted(name))
         && let Some(first) = only_array(object).and_then(|array| objects(array).next())

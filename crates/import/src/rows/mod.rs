@@ -3,51 +3,33 @@
 //! Invariant: ids and tenants keep the bytes of their cells, except that composite ids are joined,
 //! and the service would accept every item.
 
-mod last_row;
+mod names;
 mod other_cells;
 mod reading;
+mod time;
+mod totals;
+mod waiting;
 
-use std::borrow::{Borrow, Cow};
+use std::borrow::Borrow;
 
-use headcount_model::{
-    BYTE_ORDER_MARK, CheckedTenant, Decimal, NameError, check_item_id, is_csv_escaped,
-};
+use headcount_model::{CheckedTenant, check_item_id};
 
-use self::last_row::RunningSum;
 pub(crate) use self::other_cells::{amount_of, is_own_export};
 pub(crate) use self::reading::NO_DIMENSION;
+use self::totals::Totals;
+pub(crate) use self::totals::is_label;
 use crate::names::{is_named, parts};
+use crate::options::Role;
 use crate::path_columns::PathColumns;
 use crate::quote::shown;
-use crate::shown::Shown;
 use crate::source::{Earlier, Source};
+use crate::survey::{Backlog, Context, Survey};
 use crate::time::Times;
-use crate::value::{NOT_TEXT, Value};
-use crate::{
-    Detected, Event, Format, Options, Problem, ReadError, ReadingOptions, Sink, Survey, TimeFault,
-    Warning,
-};
+use crate::value::Value;
+use crate::{Detected, Event, Format, Options, Problem, ReadError, Sink, Warning};
 
 /// How many rows are searched for an unused time column, which may be empty in the first rows.
 const SEARCHED_ROWS_MAX: u8 = 10;
-
-/// The amounts and dimensions of a `--readings` row, with their names.
-#[derive(Default)]
-pub(crate) struct Posted {
-    pub columns: ReadingOptions,
-    pub values: Vec<Option<Decimal>>,
-    pub dimensions: Vec<Cow<'static, str>>,
-}
-
-/// The number notation seen so far in one amount column.
-#[derive(Clone, Default)]
-struct Spelling {
-    currency: String,
-    /// The first ambiguous amount, such as `1.137`, with its line.
-    ambiguous: Option<(u64, String)>,
-    /// Whether an amount such as `2.55` has proved that the point is the decimal separator.
-    has_point: bool,
-}
 
 /// Validates the rows of one file, and sends the resulting events to the sink.
 pub(crate) struct Rows<'a> {
@@ -65,8 +47,8 @@ pub(crate) struct Rows<'a> {
     /// Lines that were read to their end.
     pub lines: u64,
     pub trimmed: u64,
-    /// The number of the current row in its JSON array.
-    pub element: Option<u64>,
+    /// Of the current row.
+    pub context: Context,
     /// Whether there was a row, valid or not.
     pub has_any: bool,
     /// Whether there was a valid row.
@@ -76,24 +58,14 @@ pub(crate) struct Rows<'a> {
     pub searches_left: u8,
     /// The name of the time column that no flag selects, once it is found.
     pub unused_times: Option<String>,
-    /// In a void, what the current row shows.
-    pub shown: Shown,
     /// Whether the table has the header of one of Headcount's CSV exports.
     pub is_own_export: bool,
-    /// One for each meter.
-    spellings: Vec<Spelling>,
-    /// One for each meter.
-    sums: Vec<RunningSum>,
+    survey: Survey,
+    /// The rows that wait for the survey.
+    backlog: Option<Backlog>,
+    totals: Totals,
     /// With `--id-from-row`, the hash of the current row.
     pub row_hash: Value<'static>,
-    /// Whether the current row is a CloudEvent that is read as a reading.
-    pub is_cloud_event: bool,
-    /// The `revision` field of the current CloudEvent or `--readings` row, or why it is invalid.
-    pub own_revision: Result<Option<u64>, &'static str>,
-    /// With `--readings`, the amounts and dimensions of the current row.
-    pub posted: Posted,
-    /// While a survey of time formats runs, it gets the times, and the sink gets no rows.
-    survey: &'a mut Option<Survey>,
     warned: Vec<Warning>,
     /// The reported warnings about dimensions, each with its column.
     warned_dimensions: Vec<(Warning, String)>,
@@ -101,7 +73,7 @@ pub(crate) struct Rows<'a> {
 }
 
 impl<'a> Rows<'a> {
-    pub(crate) fn new(source: Source<'a>, survey: &'a mut Option<Survey>, sink: Sink<'a>) -> Self {
+    pub(crate) fn new(source: Source<'a>, sink: Sink<'a>) -> Self {
         let options = source.options;
         let mut rows = Self {
             name: source.name,
@@ -114,21 +86,17 @@ impl<'a> Rows<'a> {
             is_detected_untold: false,
             lines: 0,
             trimmed: 0,
-            element: None,
+            context: Context::default(),
             has_any: false,
             has_items: false,
             times: (options.time.as_ref()).map(|time| Times::new(time, options.readings.is_some())),
             searches_left: u8::from(options.time.is_none()) * SEARCHED_ROWS_MAX,
             unused_times: None,
-            shown: Shown::default(),
             is_own_export: false,
-            spellings: vec![Spelling::default(); options.meters()],
-            sums: vec![RunningSum::default(); options.meters()],
+            survey: Survey::new(options),
+            backlog: None,
+            totals: Totals::new(options.meters()),
             row_hash: Value::Missing,
-            is_cloud_event: false,
-            own_revision: Ok(None),
-            posted: Posted::default(),
-            survey,
             warned: Vec::new(),
             warned_dimensions: Vec::new(),
             sink,
@@ -142,10 +110,7 @@ impl<'a> Rows<'a> {
         if self.is_detected_untold && !matches!(event, Event::Checking) {
             self.tell_detected()?;
         }
-        (self.sink)(match self.survey {
-            None => event,
-            Some(_) => Event::Checking,
-        })
+        (self.sink)(event)
     }
 
     /// Notes what the file calls the wanted columns.
@@ -191,7 +156,7 @@ impl<'a> Rows<'a> {
         let again = match self.earlier {
             _ if self.has_items => return Ok(Some(true)),
             Earlier::Asked => return Ok(Some(true)),
-            Earlier::Unknown => return Ok(None),
+            Earlier::Unknown | Earlier::Probe => return Ok(None),
             Earlier::Ask(again) => again,
         };
         let mut has_one = false;
@@ -230,17 +195,39 @@ impl<'a> Rows<'a> {
         line: u64,
         value: impl Fn(usize) -> V,
     ) -> Result<(), ReadError> {
+        self.has_any = true;
+        if matches!(self.earlier, Earlier::Probe) {
+            let is_missing = |at| matches!(value(at).borrow(), Value::Missing);
+            let lacks_columns = (0..self.options.keys()).any(is_missing);
+            return lacks_columns.ok_or(ReadError::Stopped);
+        }
+        let is_surveyed = self.times.is_some() || self.options.meters() > 0;
+        if is_surveyed && self.must_wait(line, &value)? {
+            return Ok(());
+        }
+        self.check_row(line, value)
+    }
+
+    /// Processes a row whose cells have one reading.
+    #[inline]
+    fn check_row<'v, V: Borrow<Value<'v>>>(
+        &mut self,
+        line: u64,
+        value: impl Fn(usize) -> V,
+    ) -> Result<(), ReadError> {
         let tenant = self.options.tenant.is_none().then(|| value(1));
         let time = self.options.time_index().map(&value);
         let (tenant, time) = (tenant.as_ref(), time.as_ref());
         let more = Vec::from_iter((self.options.keys()..self.wanted.len()).map(&value));
-        self.item(
+        let checked = self.item(
             line,
             value(0).borrow(),
             tenant.map(V::borrow),
             time.map(V::borrow),
             &more,
-        )
+        );
+        self.context.label = None;
+        checked
     }
 
     fn item<'v>(
@@ -251,33 +238,47 @@ impl<'a> Rows<'a> {
         time: Option<&Value<'_>>,
         more: &[impl Borrow<Value<'v>>],
     ) -> Result<(), ReadError> {
-        self.has_any = true;
-        if self.survey.is_some() {
-            return self.survey_time(line, time);
-        }
         if self.is_null(0, id) || tenant.is_some_and(|tenant| self.is_null(1, tenant)) {
             self.tell_left_out(line, more)?;
             return self.null();
         }
-        let is_joined = matches!(id, Value::Joined(_));
+        let amounts = self.amounts(line, more)?;
+        let id_text = self.name(Role::Id, id, check_item_id);
         let name = match tenant {
-            Some(value) => self.text("tenant", value, |text| CheckedTenant::new(text).map(drop)),
-            None => Ok(self.options.tenant.as_deref().unwrap_or_default()),
+            Some(value) => self.name(Role::Tenant, value, |text| {
+                CheckedTenant::new(text).map(drop)
+            }),
+            None => Ok(self.options.tenant.as_deref().unwrap_or_default().into()),
         };
-        let (id, name) = match (self.text("id", id, check_item_id), name) {
-            (Ok(id), Ok(name)) => (id, name),
-            (Err(problem), _) | (_, Err(problem)) => return self.invalid(line, &problem),
+        let ms = time
+            .map(|value| self.time(line, value))
+            .transpose()?
+            .transpose();
+        let has_names = id_text.is_ok() && name.is_ok();
+        let lacks_time = time.map_or(!has_names, |time| ms.is_err() && !has_digit(time));
+        if lacks_time || self.options.meters() > 0 {
+            let keys = [Some(id), tenant, time].into_iter().flatten();
+            let cells = keys.chain(more.iter().map(|value| -> &Value<'_> { value.borrow() }));
+            self.find_label(cells.filter_map(Value::filled));
+            // Without a label, a row with an id and a tenant of its own has only lost its time.
+            let is_own = has_names && tenant.is_some() && !self.options.has_id_from_row();
+            if self.takes_totals(
+                line,
+                lacks_time && (self.context.label.is_some() || !is_own),
+                &amounts.values,
+            )? {
+                return Ok(());
+            }
+        }
+        self.refuse_subtotals()?;
+        let (id_text, name, ms) = match (&id_text, &name, &ms) {
+            (Ok(id), Ok(name), Ok(ms)) => (&**id, &**name, *ms),
+            (Err(problem), ..) | (_, Err(problem), _) | (.., Err(problem)) => {
+                return self.invalid(line, problem);
+            }
         };
-        let time = match time {
-            None => None,
-            Some(value) => match self.time(line, value)? {
-                Ok(ms) => Some(ms),
-                Err(_) if self.survey.is_some() => return self.tell(Event::Checking),
-                Err(problem) => return self.invalid(line, &problem),
-            },
-        };
-        if !is_joined {
-            self.check_spelling(line, id)?;
+        if !matches!(id, Value::Joined(_)) {
+            self.check_spelling(line, id_text)?;
         }
         if tenant.is_some() {
             self.check_spelling(line, name)?;
@@ -286,8 +287,8 @@ impl<'a> Rows<'a> {
             self.tell_shown()?;
         }
         match &self.options.readings {
-            Some(options) => self.reading(line, id, name, time, options, more),
-            None => self.valid(line, id, name, time.map(|ms| ms / 1_000)),
+            Some(options) => self.reading(line, [id_text, name], ms, options, amounts, more),
+            None => self.valid(line, id_text, name, ms.map(|ms| ms / 1_000)),
         }
     }
 
@@ -312,9 +313,6 @@ impl<'a> Rows<'a> {
     #[inline]
     pub(crate) fn note_valid(&mut self, line: u64, tenant: &str) -> Result<(), ReadError> {
         (self.has_any, self.has_items) = (true, true);
-        if let Some(log) = self.path.log {
-            self.warn(line, Warning::TableLog, log.as_bytes())?;
-        }
         if self.path.is_empty() {
             Ok(())
         } else {
@@ -337,111 +335,6 @@ impl<'a> Rows<'a> {
         self.tell(Event::Null)
     }
 
-    #[inline]
-    pub(crate) fn check_spelling(&mut self, line: u64, value: &str) -> Result<(), ReadError> {
-        match Warning::of(value).or_else(|| self.altered(value)) {
-            // An export from the service has ids and tenants exactly as they were counted.
-            Some(kind) if kind != Warning::Garbled && self.options.as_posted() => Ok(()),
-            Some(kind) => self.warn(line, kind, value.as_bytes()),
-            None => Ok(()),
-        }
-    }
-
-    fn survey_time(&mut self, line: u64, time: Option<&Value<'_>>) -> Result<(), ReadError> {
-        if let Some(survey) = self.survey
-            && let Some(Ok(text)) = time.and_then(Value::filled).map(str::from_utf8)
-        {
-            survey.take(self.name, line, text.trim());
-            if survey.is_settled() {
-                return Err(ReadError::Stopped);
-            }
-        }
-        self.tell(Event::Checking)
-    }
-
-    /// The time of a row in Unix milliseconds. If the file's first time needs a missing flag, the
-    /// read fails even with `--skip-invalid`, since every row would be skipped. A time in a rare
-    /// format is only an invalid row.
-    fn time(&mut self, line: u64, value: &Value<'_>) -> Result<Result<i64, Problem>, ReadError> {
-        let unusable = |why| Ok(Err(Problem::Unusable("time", why)));
-        let (times, text) = match (&mut self.times, value) {
-            (_, Value::Null) => return unusable("is null"),
-            (None, _)
-            | (_, Value::Missing | Value::Joined(_) | Value::Number(_) | Value::Rounded(_)) => {
-                return unusable("is missing");
-            }
-            (_, Value::Unusable(NOT_TEXT)) => return unusable("is a duration or a boolean"),
-            (_, Value::Unusable(why)) => return unusable(why),
-            (Some(times), Value::Time(_)) => (times, ""),
-            (Some(times), Value::Text(bytes)) => match str::from_utf8(bytes).map(str::trim) {
-                Ok("") => return unusable("is empty"),
-                Ok(text) => (times, text),
-                Err(_) => return Ok(Err(self.not_text())),
-            },
-        };
-        let dated = match value {
-            Value::Time(moment) => times.of_stored(*moment),
-            _ => times.of_text(text),
-        };
-        let example = || match value {
-            Value::Time(moment) => moment.to_string(),
-            _ => text.to_owned(),
-        };
-        match dated {
-            Ok((ms, warning)) => {
-                let warning = warning.or(times.is_mixed().then_some(Warning::MixedTimes));
-                if let Some(kind) = warning {
-                    self.warn(line, kind, example().as_bytes())?;
-                }
-                Ok(Ok(ms))
-            }
-            Err(fault) => {
-                let is_first = fault.lacks_flag() && !times.has_any();
-                let ends = is_first && times.speaks_for_all(text);
-                let may_survey = ends || is_first && !self.options.skip_invalid;
-                if times.fits_swapped(text) {
-                    self.warn(line, Warning::SwappedTime, text.as_bytes())?;
-                }
-                match Problem::Time(shown(example()), fault) {
-                    // Which format to suggest depends on the other rows.
-                    problem @ Problem::Time(_, TimeFault::NeedsFormat(_)) if may_survey => {
-                        self.tell_end()?;
-                        *self.survey = Some(Survey::of_formats(self.name, line, text));
-                        Ok(Err(problem))
-                    }
-                    Problem::Time(time, TimeFault::NeedsFormat(_)) if is_first => {
-                        Ok(Err(Problem::Time(time, TimeFault::Form)))
-                    }
-                    problem if ends => Err(ReadError::Line(line, problem.to_string())),
-                    problem => Ok(Err(problem)),
-                }
-            }
-        }
-    }
-
-    /// Detects text that has changed on its way into the file or out of it.
-    fn altered(&self, value: &str) -> Option<Warning> {
-        let json = [Format::Json.name(), Format::Ndjson.name()];
-        if is_csv_escaped(value) && !self.reads_shown() && !json.contains(&self.detected.format) {
-            return Some(Warning::Escaped);
-        }
-        if value.starts_with(BYTE_ORDER_MARK) {
-            return Some(Warning::Marked);
-        }
-        self.garbled(value)
-    }
-
-    /// Detects UTF-8 that was decoded as a single-byte encoding. Real text in such an encoding is
-    /// hardly ever valid UTF-8 by chance.
-    pub(crate) fn garbled(&self, value: &str) -> Option<Warning> {
-        let encoding = self
-            .options
-            .encoding
-            .filter(|encoding| encoding.is_single_byte() && !value.is_ascii())?;
-        let is_used = self.detected.encoding == Some(encoding.name());
-        (is_used && str::from_utf8(&encoding.encode(value).0).is_ok()).then_some(Warning::Garbled)
-    }
-
     /// Whether `--null` leaves out this value of the wanted column with index `at`.
     pub(crate) fn is_null(&self, at: usize, value: &Value<'_>) -> bool {
         self.nulls[at].iter().any(|null| match value {
@@ -453,31 +346,6 @@ impl<'a> Rows<'a> {
         })
     }
 
-    fn text<'v>(
-        &self,
-        what: &'static str,
-        value: &'v Value<'_>,
-        check: impl Fn(&str) -> Result<(), NameError>,
-    ) -> Result<&'v str, Problem> {
-        let text = match value {
-            Value::Text(bytes) => match str::from_utf8(bytes).map_err(|_| self.not_text())? {
-                cell if self.reads_shown() => self.unescaped(what, cell)?,
-                text => text,
-            },
-            Value::Joined(bytes) => str::from_utf8(bytes).map_err(|_| self.not_text())?,
-            Value::Number(text) | Value::Rounded(text) => text,
-            Value::Null => return Err(Problem::NoValue(what, "is null")),
-            Value::Missing => return Err(Problem::NoValue(what, "is missing")),
-            Value::Time(_) => return Err(Problem::Unusable(what, NOT_TEXT)),
-            Value::Unusable(why) => return Err(Problem::Unusable(what, why)),
-        };
-        match check(text) {
-            Ok(()) => Ok(text),
-            Err(NameError::Empty) => Err(Problem::NoValue(what, "must not be empty")),
-            Err(error) => Err(Problem::Name(what, error, shown(text))),
-        }
-    }
-
     /// The problem of bytes that are not text.
     pub(crate) fn not_text(&self) -> Problem {
         let binary = Problem::Unusable("a value", "is binary; export the column as text");
@@ -486,7 +354,7 @@ impl<'a> Rows<'a> {
 
     pub(crate) fn invalid(&mut self, line: u64, problem: &Problem) -> Result<(), ReadError> {
         self.has_any = true;
-        let element = self.element;
+        let element = self.context.element;
         self.tell(Event::Invalid {
             line,
             element,
@@ -504,7 +372,10 @@ impl<'a> Rows<'a> {
             return Ok(());
         }
         self.warned.push(kind);
-        let example = &shown(example);
+        let example = &match kind {
+            Warning::UnusedTimes => String::from_utf8_lossy(example).into_owned(),
+            _ => shown(example),
+        };
         self.tell(Event::Warning {
             line,
             kind,
@@ -514,17 +385,12 @@ impl<'a> Rows<'a> {
 
     /// Sends the end-of-file warnings and, even after an error, the totals.
     pub(crate) fn finish(mut self, mut read: Result<(), ReadError>) -> Result<(), ReadError> {
-        if let Some(survey) = self.survey {
-            let is_settled = survey.is_settled();
-            survey.end_file();
-            return if is_settled { Ok(()) } else { read };
-        }
         let last = self.lines.max(1);
         if read.is_ok() && !self.has_any {
             read = self.warn(last, Warning::Empty, self.name.as_bytes());
         }
-        read = read.and_then(|()| self.check_points());
-        read = read.and_then(|()| self.check_last_row());
+        read = read.and_then(|()| self.end_survey());
+        read = read.and_then(|()| self.end_table());
         let zone = self.times.as_ref().and_then(Times::unused_zone);
         if let Some(zone) = zone.filter(|_| read.is_ok() && self.has_items) {
             read = self.warn(last, Warning::UnusedZone, zone.as_bytes());
@@ -534,6 +400,16 @@ impl<'a> Rows<'a> {
 
     fn tell_end(&mut self) -> Result<(), ReadError> {
         let (lines, trimmed) = (self.lines, self.trimmed);
-        self.tell(Event::End { lines, trimmed })
+        let waiting = self.backlog.as_ref().map_or(0, |backlog| backlog.len);
+        self.tell(Event::End {
+            lines,
+            trimmed,
+            waiting,
+        })
     }
+}
+
+/// Whether a cell is meant as a time, even if it is none.
+fn has_digit(value: &Value<'_>) -> bool {
+    (value.spelt()).is_ok_and(|text| text.iter().any(u8::is_ascii_digit))
 }

@@ -3,8 +3,10 @@
 //! Invariant: only a void reads these cells, so no load's ids depend on them. A cell that can't be
 //! read never makes a row invalid.
 
+use std::borrow::Cow;
+
 use headcount_calendar::{Numbers, parse_instant_ms};
-use headcount_model::{Decimal, is_csv_escaped};
+use headcount_model::{Decimal, csv_unescaped};
 
 use super::Rows;
 use crate::options::Role;
@@ -12,7 +14,7 @@ use crate::time::without_format;
 use crate::value::Value;
 use crate::{Event, Format, Problem, ReadError, Shown, ShownTime};
 
-const MAY_BE_ESCAPED: &str = "begins with an apostrophe that a CSV export may have added for \
+const MAY_BE_ESCAPED: &str = "has an apostrophe that a CSV export may have added for \
     spreadsheets. Void an unchanged export, or write the rows as NDJSON, which escapes nothing";
 
 /// Whether these are the columns of a CSV file from `headcount readings`, `headcount usage --meter`
@@ -71,24 +73,26 @@ impl Rows<'_> {
 
     /// Notes what the next row shows. `field` returns the cell or the field with a name.
     pub(crate) fn note_shown<'v>(&mut self, field: impl Fn(&str, Role) -> Value<'v>) {
-        self.shown = Shown::default();
+        self.context.shown = Shown::default();
         let time_in = |name: &str| time_of(&field(name, Role::Time)).map(ShownTime::At);
         if self.options.readings.is_none() {
-            self.shown.time = (self.unused_times.as_deref().and_then(time_in)).unwrap_or_default();
+            self.context.shown.time =
+                (self.unused_times.as_deref().and_then(time_in)).unwrap_or_default();
             return;
         }
         let time = time_in("time").unwrap_or_default();
         let revision = text_of(&field("revision", Role::Dimension));
         let revision = revision.and_then(|text| text.parse().ok());
         let meter = text_of(&field("meter", Role::Dimension)).map(|meter| {
-            let meter = self.unescaped("meter", &meter).unwrap_or(&meter).to_owned();
+            let unescaped = self.unescaped("meter", &meter).map(Cow::into_owned);
+            let meter = unescaped.unwrap_or_else(|_| meter.to_string());
             // Only an export of readings has revisions. In the others, `value` is no single amount.
             (
                 meter,
                 revision.and_then(|_| amount_of(&field("value", Role::Amount))),
             )
         });
-        self.shown = Shown {
+        self.context.shown = Shown {
             time,
             revision,
             amounts: meter.into_iter().collect(),
@@ -97,7 +101,7 @@ impl Rows<'_> {
 
     /// Sends what the current row shows.
     pub(crate) fn tell_shown(&mut self) -> Result<(), ReadError> {
-        let mut shown = std::mem::take(&mut self.shown);
+        let mut shown = std::mem::take(&mut self.context.shown);
         let has_times = self.options.readings.is_none() && self.unused_times.is_some();
         if has_times && shown.time == ShownTime::Absent {
             shown.time = ShownTime::Unread;
@@ -105,17 +109,22 @@ impl Rows<'_> {
         self.tell(Event::Shown(&shown))
     }
 
-    /// The name that a table's `cell` stands for in a void.
+    /// The name that a table's `cell` stands for. A void is permanent, so it refuses a doubtful
+    /// one.
     pub(crate) fn unescaped<'t>(
         &self,
         what: &'static str,
         cell: &'t str,
-    ) -> Result<&'t str, Problem> {
+    ) -> Result<Cow<'t, str>, Problem> {
         let is_text_table = [Format::Csv, Format::Xlsx].map(Format::name);
-        if !is_csv_escaped(cell) || !is_text_table.contains(&self.detected.format) {
-            Ok(cell)
-        } else if self.is_own_export {
-            Ok(&cell[1..])
+        let name = csv_unescaped(cell).filter(|_| is_text_table.contains(&self.detected.format));
+        let Some(name) = name else {
+            return Ok(cell.into());
+        };
+        if self.is_own_export {
+            Ok(name.into())
+        } else if !self.reads_shown() {
+            Ok(cell.into())
         } else {
             Err(Problem::Cell(
                 what,

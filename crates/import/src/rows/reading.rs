@@ -9,47 +9,52 @@ use headcount_calendar::parse_time_us;
 use headcount_model::{Decimal, REVISION_MAX, check_dimension};
 
 use super::Rows;
-use super::last_row::RunningSum;
+use crate::options::Role;
 use crate::quote::shown;
-use crate::time::without_format;
+use crate::survey::Misread;
+use crate::time::{Times, without_format};
 use crate::value::Value;
-use crate::{
-    Event, NamedColumn, Problem, ReadError, Reading, ReadingOptions, TimeOptions, Warning, amount,
-};
+use crate::{Event, NamedColumn, Problem, ReadError, Reading, ReadingOptions, Warning, amount};
 
 const NO_VALUE: &str = "is empty, null or missing; --null COLUMN= leaves such values out";
 const NO_VALUES: &str = "has none of the values; --null '' leaves such rows out";
 const NO_REVISION: &str = "must be a whole number below 2^63, or a time; one without an offset \
     needs --tz";
+const INVALID_REVISION: &str = "must be a whole number below 2^63; --revision N replaces it";
+const ROUNDED: &str = "looks like a number that a spreadsheet has rounded; export the column \
+    without exponents. If it is exact, add --literal with that text";
+const LOST_DIGITS: &str = "is a number so long that its last digits are lost; export the column as \
+    text. If it is exact, add --literal with that number";
 pub(crate) const NO_DIMENSION: &str = "must have at most 512 bytes, and no character U+0000";
+
+/// The amounts of a row.
+pub(super) struct Amounts {
+    /// One for each meter, unless it is left out or invalid.
+    pub values: Vec<Option<Decimal>>,
+    /// Of the first invalid amount.
+    problem: Option<Problem>,
+}
 
 impl Rows<'_> {
     /// Processes a row whose id, tenant and time are validated. `more` has its values, then its
     /// dimensions, then its revision.
-    pub(crate) fn reading<'v>(
+    pub(super) fn reading<'v>(
         &mut self,
         line: u64,
-        id: &str,
-        tenant: &str,
+        [id, tenant]: [&str; 2],
         time_ms: Option<i64>,
         options: &ReadingOptions,
+        Amounts { values, problem }: Amounts,
         more: &[impl Borrow<Value<'v>>],
     ) -> Result<(), ReadError> {
         let revision = match self.revision(options, more.last().map(Borrow::borrow)) {
             Ok(revision) => revision,
             Err(problem) => return self.invalid(line, &problem),
         };
-        let (amounts, texts) = more.split_at(options.values.len());
-        let mut values = Vec::with_capacity(amounts.len());
-        for (at, value) in amounts.iter().enumerate() {
-            match self.amount(line, at, value.borrow(), options.decimal)? {
-                Ok(amount) => values.push(amount),
-                Err(why) => {
-                    let problem = problem("value", &options.values[at].column, value.borrow(), why);
-                    return self.invalid(line, &problem);
-                }
-            }
+        if let Some(problem) = problem {
+            return self.invalid(line, &problem);
         }
+        let texts = &more[values.len()..];
         if !values.is_empty() && values.iter().all(Option::is_none) {
             return if self.options.nulls.is_empty() {
                 self.invalid(line, &Problem::Unusable("the row", NO_VALUES))
@@ -57,25 +62,22 @@ impl Rows<'_> {
                 self.null()
             };
         }
-        let columns = (self.options.keys() + amounts.len()..).zip(&options.dimensions);
-        let dimensions = texts.iter().zip(columns);
-        let dimensions =
-            dimensions.map(|(text, (at, named))| self.dimension(at, text.borrow(), named));
-        let dimensions = match dimensions.collect::<Result<Vec<_>, _>>() {
-            Ok(dimensions) => dimensions,
-            Err(problem) => return self.invalid(line, &problem),
-        };
-        for text in [id, tenant] {
-            self.warn_of_label(line, text.as_bytes())?;
+        let columns = (self.options.keys() + values.len()..).zip(&options.dimensions);
+        let mut dimensions = Vec::with_capacity(options.dimensions.len());
+        for (text, (at, named)) in texts.iter().zip(columns) {
+            match self.dimension(at, text.borrow(), named) {
+                Ok(text) => dimensions.push(text),
+                Err(problem) => return self.invalid(line, &problem),
+            }
         }
-        for ((text, value), named) in dimensions.iter().zip(texts).zip(&options.dimensions) {
-            self.warn_of_dimension(line, &named.column, value.borrow(), text)?;
+        if let Some(label) = self.context.label.take() {
+            self.warn(line, Warning::Label, label.as_bytes())?;
+        }
+        for (text, named) in dimensions.iter().zip(&options.dimensions) {
+            self.warn_of_dimension(line, &named.column, text)?;
         }
         self.note_valid(line, tenant)?;
-        for (sum, value) in self.sums.iter_mut().zip(&values) {
-            sum.push(line, value.unwrap_or_default());
-        }
-        let posted = std::mem::take(&mut self.posted);
+        let posted = std::mem::take(&mut self.context.posted);
         let mut reading = Reading {
             id,
             tenant,
@@ -92,29 +94,11 @@ impl Rows<'_> {
         self.tell(Event::Reading { line, reading })
     }
 
-    /// Warns if a cell of a reading looks like the label of subtotals.
-    pub(crate) fn warn_of_label(&mut self, line: u64, cell: &[u8]) -> Result<(), ReadError> {
-        let kind = str::from_utf8(cell).ok().and_then(Warning::of_label);
-        kind.map_or(Ok(()), |kind| self.warn(line, kind, cell))
-    }
-
-    /// Warns if an export may have changed a dimension. `text` is what is loaded for `value`.
-    fn warn_of_dimension(
-        &mut self,
-        line: u64,
-        column: &str,
-        value: &Value<'_>,
-        text: &str,
-    ) -> Result<(), ReadError> {
-        // A subtotal concerns the whole row, whichever column has its label.
-        if let Some(kind) = Warning::of_label(text) {
-            return self.warn(line, kind, text.as_bytes());
-        }
-        let kind = match value {
-            Value::Rounded(_) if !text.is_empty() => Some(Warning::LostDigits),
-            _ => Warning::of(text).or_else(|| self.altered(text)),
+    /// Warns if an export may have changed a dimension.
+    fn warn_of_dimension(&mut self, line: u64, column: &str, text: &str) -> Result<(), ReadError> {
+        let Some(kind) = self.warning_of(text) else {
+            return Ok(());
         };
-        let Some(kind) = kind else { return Ok(()) };
         let mut warned = self.warned_dimensions.iter();
         if warned.any(|(earlier, name)| *earlier == kind && name == column) {
             return Ok(());
@@ -132,77 +116,113 @@ impl Rows<'_> {
     fn revision(&self, options: &ReadingOptions, last: Option<&Value<'_>>) -> Result<u64, Problem> {
         if let (Some(column), Some(value)) = (&options.revision_column, last) {
             let refused = || problem("revision", column, value, NO_REVISION);
-            return revision_of(value, self.options.time.as_ref()).ok_or_else(refused);
+            return revision_of(value, self.times.as_ref()).ok_or_else(refused);
         }
-        match (options.revision, self.own_revision) {
-            (None, Err(why)) if !options.values.is_empty() || options.as_posted => {
-                Err(Problem::Unusable("revision", why))
+        let is_read = !options.values.is_empty() || options.as_posted;
+        match options.revision {
+            None if is_read && self.context.has_invalid_revision => {
+                Err(Problem::Unusable("revision", INVALID_REVISION))
             }
-            (given, own) => Ok(given.or(own.unwrap_or_default()).unwrap_or(0)),
+            given => Ok(given.or(self.context.revision).unwrap_or(0)),
         }
     }
 
-    /// Reports the amounts of a row that `--null` skips. `more` is as for [`Self::reading`].
-    pub(crate) fn tell_left_out<'v>(
+    /// Reports the amounts of a row that `--null` skips. They have no say in their columns.
+    pub(super) fn tell_left_out<'v>(
         &mut self,
         line: u64,
         more: &[impl Borrow<Value<'v>>],
     ) -> Result<(), ReadError> {
-        let Some(options) = &self.options.readings else {
-            return Ok(());
-        };
-        for (at, (named, value)) in options.values.iter().zip(more).enumerate() {
-            if let Ok(Some(value)) = self.amount(line, at, value.borrow(), options.decimal)? {
-                let meter = &named.name;
+        let meters = self
+            .options
+            .readings
+            .iter()
+            .flat_map(|options| &options.values);
+        for (at, (NamedColumn { name: meter, .. }, value)) in meters.zip(more).enumerate() {
+            let column = self.survey.amounts[at].clone();
+            let amount = self.amount(line, at, value.borrow());
+            self.survey.amounts[at] = column;
+            if let Ok(Some(value)) = amount {
                 self.tell(Event::LeftOut { meter, value })?;
             }
         }
         Ok(())
     }
 
-    /// The amount of the meter with index `at`, or why there is none.
+    /// Reads the amounts of a row. `more` is as for [`Self::reading`].
+    #[inline]
+    pub(super) fn amounts<'v>(
+        &mut self,
+        line: u64,
+        more: &[impl Borrow<Value<'v>>],
+    ) -> Result<Amounts, ReadError> {
+        let (mut values, mut first) = (Vec::with_capacity(self.options.meters()), None);
+        let meters = self
+            .options
+            .readings
+            .iter()
+            .flat_map(|options| &options.values);
+        for (at, (named, value)) in meters.zip(more).enumerate() {
+            let value = value.borrow();
+            let read = self.amount(line, at, value);
+            values.push(*read.as_ref().unwrap_or(&None));
+            let problem = match read {
+                Ok(_) => None,
+                Err(Misread::Cell(why)) => Some(problem("value", &named.column, value, why)),
+                Err(Misread::Contradiction(why)) => {
+                    let cell = shown(value.filled().unwrap_or_default());
+                    Some(self.contradiction(line, format!("value {cell} {why}"))?)
+                }
+            };
+            first = first.or(problem);
+            if let Some(currency) = self.survey.amounts[at].untold_currency.take() {
+                let meter = &named.name;
+                self.tell(Event::Currency {
+                    line,
+                    meter,
+                    currency,
+                })?;
+            }
+            if let Some(decision) = self.survey.amounts[at].untold() {
+                self.tell_decision(&decision)?;
+            }
+        }
+        Ok(Amounts {
+            values,
+            problem: first,
+        })
+    }
+
+    /// The amount of the meter with index `at`; `None` if it is left out.
     fn amount(
         &mut self,
         line: u64,
         at: usize,
         value: &Value<'_>,
-        point: Option<char>,
-    ) -> Result<Result<Option<Decimal>, &'static str>, ReadError> {
-        let column = self.options.keys() + at;
+    ) -> Result<Option<Decimal>, Misread> {
+        let (column, refused) = (self.options.keys() + at, |why| Err(Misread::Cell(why)));
         let text = match value {
-            _ if self.is_null(column, value) => return Ok(Ok(None)),
-            Value::Null | Value::Missing if self.is_cloud_event => return Ok(Ok(None)),
-            Value::Null | Value::Missing | Value::Joined(_) => return Ok(Err(NO_VALUE)),
-            Value::Time(_) => return Ok(Err("is a date or a time; format the column as numbers")),
-            Value::Unusable(why) => return Ok(Err(why)),
-            Value::Number(text) | Value::Rounded(text) => return Ok(amount::stored(text).map(Some)),
+            _ if self.is_null(column, value) => return Ok(None),
+            Value::Null | Value::Missing if self.context.is_cloud_event => return Ok(None),
+            Value::Null | Value::Missing | Value::Joined(_) => return refused(NO_VALUE),
+            Value::Time(_) => return refused("is a date or a time; format the column as numbers"),
+            Value::Unusable(why) => return refused(why),
+            Value::Number(text) | Value::Rounded(text) => {
+                return amount::stored(text).map(Some).map_err(Misread::Cell);
+            }
             Value::Text(bytes) => match str::from_utf8(bytes) {
                 Ok(text) => text.trim(),
-                Err(_) => return Ok(Err("is not text; name the file's encoding with --encoding")),
+                Err(_) => return refused("is not text; name the file's encoding with --encoding"),
             },
         };
-        if self.nulls[column].contains(&text) {
-            return Ok(Ok(None));
+        match text {
+            _ if self.nulls[column].contains(&text) => Ok(None),
+            "" => refused(NO_VALUE),
+            _ if amount::is_rounded(text) && !self.options.is_literal(text.as_bytes()) => {
+                refused(ROUNDED)
+            }
+            _ => self.survey.amounts[at].read(line, text).map(Some),
         }
-        let (amount, currency) = match amount::written(text, point) {
-            Err(_) if text.is_empty() => return Ok(Err(NO_VALUE)),
-            Err(why) => return Ok(Err(why)),
-            Ok(read) => read,
-        };
-        let spelling = &mut self.spellings[at];
-        if point.is_none() && !spelling.has_point && text.contains('.') {
-            spelling.has_point = !amount::is_ambiguous(text);
-            (spelling.ambiguous).get_or_insert_with(|| (line, text.to_owned()));
-        }
-        if spelling.currency.is_empty() {
-            spelling.currency.push_str(currency);
-        } else if !currency.is_empty() && spelling.currency != currency {
-            self.warn(line, Warning::Currencies, text.as_bytes())?;
-        }
-        if text.contains("E+") {
-            self.warn(line, Warning::RoundedAmount, text.as_bytes())?;
-        }
-        Ok(Ok(Some(amount)))
     }
 
     fn dimension<'v>(
@@ -214,38 +234,21 @@ impl Rows<'_> {
         let refused = |why| problem("dimension", &column.column, value, why);
         let text: Cow<'_, str> = match value.spelt().map_err(refused)? {
             _ if self.is_null(at, value) => "".into(),
+            Cow::Borrowed(bytes)
+                if matches!(value, Value::Rounded(_)) && !self.options.is_literal(bytes) =>
+            {
+                return Err(refused(LOST_DIGITS));
+            }
             Cow::Borrowed(bytes) => str::from_utf8(bytes).map_err(|_| self.not_text())?.into(),
             Cow::Owned(bytes) => String::from_utf8_lossy(&bytes).into_owned().into(),
         };
         check_dimension(&text).map_err(|_| refused(NO_DIMENSION))?;
-        Ok(text)
-    }
-
-    /// Warns of a last row that is the sum of the others, unless a label has caused a warning.
-    pub(crate) fn check_last_row(&mut self) -> Result<(), ReadError> {
-        match self.sums.iter().find_map(RunningSum::total) {
-            Some((line, total)) if !self.warned.contains(&Warning::Subtotal) => {
-                self.warn(line, Warning::SumOfRows, total.to_string().as_bytes())
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Warns of an amount column in which every point could be a thousands separator.
-    pub(crate) fn check_points(&mut self) -> Result<(), ReadError> {
-        let doubtful = self.spellings.iter().filter(|spelling| !spelling.has_point);
-        match doubtful
-            .filter_map(|spelling| spelling.ambiguous.clone())
-            .min()
-        {
-            Some((line, text)) => self.warn(line, Warning::Point, text.as_bytes()),
-            None => Ok(()),
-        }
+        self.refuse_suspect(Role::Dimension, &text).map(|()| text)
     }
 }
 
-fn revision_of(value: &Value<'_>, times: Option<&TimeOptions>) -> Option<u64> {
-    let zone = times.and_then(|times| times.zone.as_ref());
+fn revision_of(value: &Value<'_>, times: Option<&Times<'_>>) -> Option<u64> {
+    let zone = times.and_then(|times| times.zone);
     if let Value::Time(moment) = value {
         return moment.microseconds(zone);
     }

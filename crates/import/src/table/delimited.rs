@@ -1,28 +1,36 @@
 //! Reads the rows of delimited text.
 //!
-//! Invariant: a row whose number of fields differs from the header's is invalid: its values may
-//! have shifted.
+//! Invariant: a row whose number of fields differs from the header's is invalid, because its values
+//! may have shifted, unless all rows differ alike by delimiters at the end of lines.
 
 use std::io::BufRead;
 
 use headcount_model::BYTE_ORDER_MARK;
 
 use super::csv::{self, Dialect, Extent, Fault};
-use super::detect::{Layout, allowed, announced, line_end};
+use super::detect::{RowFormat, allowed, announced, line_end};
 use super::directives;
 use super::header::{Header, has_columns};
 use super::{Record, without_marks};
 use crate::buffer::{Buffer, line_ends};
-use crate::rows::Rows;
+use crate::options::Role;
+use crate::rows::{Rows, is_label};
 use crate::value::Value;
-use crate::{Format, Problem, ReadError, Warning};
+use crate::{Format, Problem, ROW_BYTES_MAX, ReadError, Warning};
+
+/// How many further rows must end like the first, before a delimiter there is taken for a habit.
+/// A pipe waits only for one.
+const AGREEING_ROWS: usize = 10;
+const MAY_BE_GROUPED: &str = "the rows have more fields than the header, and three digits after an \
+    amount, as if 1,250 lacked its quotes; quote such amounts. If the rows only end with a comma, \
+    add --decimal '.'";
 
 pub(crate) fn read(
     text: &mut Buffer<'_>,
-    mut layout: Layout,
+    mut format: RowFormat,
     rows: &mut Rows<'_>,
 ) -> Result<(), ReadError> {
-    rows.detected.delimiter = Some(layout.dialect.delimiter.into());
+    rows.detected.delimiter = Some(format.dialect.delimiter.into());
     rows.begin(Format::Csv)?;
     let mut record = Record::default();
     while text.has_more()? {
@@ -30,26 +38,33 @@ pub(crate) fn read(
         if rows.options.no_header && text.head()?.starts_with(mark) {
             text.consume(mark.len());
         }
-        if layout.has_directives && text.buffered().starts_with(b"#") {
-            layout.take_directive(text, rows)?;
+        if format.has_directives && text.buffered().starts_with(b"#") {
+            format.take_directive(text, rows)?;
             continue;
         }
         record.line = rows.lines + 1;
-        layout.dialect.width = layout.header.width;
-        let mut parsed = csv::peek(text, 0, layout.dialect, &mut record)?;
-        let fits = parsed.is_ok() && (record.len() == layout.header.width || record.is_blank());
-        if !fits && layout.takes_other_header(text, rows)? {
+        format.dialect.width = format.header.width;
+        let mut parsed = csv::peek(text, 0, format.dialect, &mut record)?;
+        if let Ok(extent) = parsed
+            && format.header.row_width.is_none()
+            && !record.is_blank()
+            && format.header.is_padded(&record)
+        {
+            format.header.row_width = Some(format.row_width(text, &record, extent, rows)?);
+        }
+        let fits = parsed.is_ok() && (format.fits(&record) || record.is_blank());
+        if !fits && format.takes_other_header(text, rows)? {
             continue;
         }
         if let Ok(extent @ Extent { lines: 2.., .. }) = parsed
-            && layout.has_stray_quote(&record, &text.buffered()[..extent.bytes], rows)?
+            && format.has_stray_quote(&record, &text.buffered()[..extent.bytes], rows)?
         {
             parsed = Err((Problem::Unclosed, 0));
         }
         match parsed {
             Ok(extent) => {
                 rows.lines += extent.lines;
-                layout.take(&record, &text.buffered()[..extent.bytes], rows)?;
+                format.take(&record, &text.buffered()[..extent.bytes], rows)?;
                 text.consume(extent.bytes);
             }
             Err(fault) => reject(text, fault, rows)?,
@@ -69,7 +84,72 @@ fn reject(
     Ok(text.skip_line()?)
 }
 
-impl Layout {
+impl RowFormat {
+    /// Whether a record has the fields of a row.
+    fn fits(&self, record: &Record) -> bool {
+        let Header {
+            width, row_width, ..
+        } = self.header;
+        // Some servers end each field with a space.
+        let is_spaced = self.has_directives && self.dialect.delimiter == b' ';
+        let is_usual = record.len() == row_width.unwrap_or(width);
+        if record.len() == width {
+            is_usual || is_spaced
+        } else {
+            (is_usual || is_spaced && record.len() == width + 1) && self.header.is_padded(record)
+        }
+    }
+
+    /// The number of fields of the rows, the `first` of which is padded. If a row soon after it has
+    /// the header's number instead, the first row has shifted, as by an unquoted `1,250`.
+    fn row_width(
+        &self,
+        text: &mut Buffer<'_>,
+        first: &Record,
+        extent: Extent,
+        rows: &Rows<'_>,
+    ) -> Result<usize, ReadError> {
+        let (mut offset, mut record) = (extent.bytes, Record::default());
+        let mut may_be_grouped = self.may_be_grouped(first, rows);
+        for _ in 0..if rows.is_pipe() { 1 } else { AGREEING_ROWS } {
+            if offset > ROW_BYTES_MAX || text.peek(offset)?.is_none() {
+                break;
+            }
+            let Ok(extent) = csv::peek(text, offset, self.dialect, &mut record)? else {
+                break;
+            };
+            let is_row = !record.is_blank()
+                && !record.cells().any(is_label)
+                && !self.header.is_repeated(&record);
+            let has_shifted = (first.len()..record.len()).any(|at| !record.cell(at).is_empty());
+            if is_row && record.len() == self.header.width && !has_shifted {
+                return Ok(record.len());
+            }
+            may_be_grouped &= !is_row || self.may_be_grouped(&record, rows);
+            offset += extent.bytes;
+        }
+        if may_be_grouped {
+            return Err(ReadError::Line(first.line, MAY_BE_GROUPED.to_owned()));
+        }
+        Ok(first.len())
+    }
+
+    /// Whether a padded record has an amount and then three digits, as an unquoted `1,250` gives.
+    fn may_be_grouped(&self, record: &Record, rows: &Rows<'_>) -> bool {
+        let has_digits = |at: usize, least: usize| {
+            (least..=3).contains(&record.cell(at).len())
+                && record.cell(at).iter().all(u8::is_ascii_digit)
+        };
+        let (places, readings) = (&self.header.places, rows.options.readings.as_ref());
+        let mut columns = places.cells.iter().zip(&places.roles);
+        self.dialect.delimiter == b','
+            && record.len() > self.header.width
+            && readings.is_some_and(|readings| readings.decimal.is_none())
+            && columns.any(|(&at, role)| {
+                *role == Role::Amount && has_digits(at, 1) && has_digits(at + 1, 3)
+            })
+    }
+
     /// Processes a record whose source text is `raw`.
     fn take(&mut self, record: &Record, raw: &[u8], rows: &mut Rows<'_>) -> Result<(), ReadError> {
         if self.header.absorbs(record, rows)? {
@@ -98,16 +178,16 @@ impl Layout {
             };
             return rows.row(record.line, |_| Value::Joined(id.to_vec()));
         }
-        // Some servers end each field with a space.
-        let is_padded = self.has_directives
-            && self.dialect.delimiter == b' '
-            && record.len() == self.header.width + 1
-            && record.cell(self.header.width).is_empty();
-        if record.len() != self.header.width && !is_padded {
-            return rows.invalid(
-                record.line,
-                &Problem::Width(record.len(), self.header.width),
-            );
+        let width = *self.header.row_width.get_or_insert(self.header.width);
+        if !self.fits(record) {
+            // Totals often lack the empty fields of the other rows.
+            if record.len() < width && rows.times.is_some() {
+                rows.find_label(record.filled().take(1));
+            }
+            return match rows.context.label {
+                Some(_) => rows.row(record.line, |_| Value::Unusable("is missing")),
+                None => rows.invalid(record.line, &Problem::Width(record.len(), width)),
+            };
         }
         rows.trimmed += u64::from(record.trimmed);
         let cell = |at: usize, _| Value::Text(record.cell(at).into());
@@ -178,7 +258,7 @@ impl Layout {
             return Ok(false);
         }
         let is_broken = |cell: &&[u8]| cell.iter().any(is_end);
-        let is_invalid = record.len() != self.header.width
+        let is_invalid = !self.fits(record)
             || self
                 .header
                 .places

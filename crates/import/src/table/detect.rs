@@ -22,7 +22,7 @@ use crate::{Format, Options, ROW_BYTES_MAX, ReadError, json, parse_delimiter};
 const DELIMITERS: [u8; 4] = *b",;\t|";
 
 /// How the rows of delimited text are read.
-pub(crate) struct Layout {
+pub(crate) struct RowFormat {
     pub(super) dialect: Dialect,
     pub(super) header: Header,
     /// The records above the header, which a concatenated file may repeat.
@@ -34,7 +34,7 @@ pub(crate) struct Layout {
     pub(super) is_one_name: bool,
 }
 
-impl Layout {
+impl RowFormat {
     fn new(dialect: Dialect, header: Header) -> Self {
         Self {
             dialect,
@@ -66,10 +66,10 @@ pub(super) fn announced(line: &[u8]) -> Option<u8> {
 }
 
 /// Consumes the text up to its first row. `None` if it is JSON or empty; then no row is consumed.
-pub(crate) fn layout(
+pub(crate) fn row_format(
     text: &mut Buffer<'_>,
     rows: &mut Rows<'_>,
-) -> Result<Option<Layout>, ReadError> {
+) -> Result<Option<RowFormat>, ReadError> {
     let options = rows.options;
     let may_be_json = options.format.is_none();
     let mut candidates: Vec<_> = allowed(options)
@@ -98,13 +98,13 @@ pub(crate) fn layout(
                 return without_header(text, &delimiters, rows).map(Some);
             }
             if let Some((names, separator)) = directives::fields(content, line) {
-                if let Some(layout) = try_fields(text, end, &names, separator, rows)? {
-                    return Ok(Some(layout));
+                if let Some(format) = try_fields(text, end, &names, separator, rows)? {
+                    return Ok(Some(format));
                 }
                 fields = Some(names);
             }
-            if let Some(layout) = try_header(text, offset, line, &mut candidates, rows)? {
-                return Ok(Some(layout));
+            if let Some(format) = try_header(text, offset, line, &mut candidates, rows)? {
+                return Ok(Some(format));
             }
         }
         offset = end;
@@ -138,14 +138,14 @@ fn not_found(candidates: &[(u8, Vec<Record>)], rows: &mut Rows<'_>) -> ReadError
     header::not_found(likeliest.iter().flat_map(|(_, records)| records), rows)
 }
 
-/// The layout of a W3C log, if the directive that ends at `end` has the wanted `names`.
+/// The row format of a W3C log, if the directive that ends at `end` has the wanted `names`.
 fn try_fields(
     text: &mut Buffer<'_>,
     end: usize,
     names: &Record,
     separator: u8,
     rows: &mut Rows<'_>,
-) -> Result<Option<Layout>, ReadError> {
+) -> Result<Option<RowFormat>, ReadError> {
     if !header::has_columns(names, rows) {
         return Ok(None);
     }
@@ -174,9 +174,9 @@ fn try_fields(
     let header = Header::first(names, &[], rows)?;
     text.consume(end);
     rows.lines = names.line;
-    Ok(Some(Layout {
+    Ok(Some(RowFormat {
         has_directives: true,
-        ..Layout::new(dialect, header)
+        ..RowFormat::new(dialect, header)
     }))
 }
 
@@ -202,7 +202,7 @@ fn try_header(
     line: u64,
     candidates: &mut [(u8, Vec<Record>)],
     rows: &mut Rows<'_>,
-) -> Result<Option<Layout>, ReadError> {
+) -> Result<Option<RowFormat>, ReadError> {
     let is_detected = candidates.len() > 1;
     if rows.names_nothing() {
         let end = line_end(text, offset)?;
@@ -236,21 +236,21 @@ fn try_header(
             is_detected && record.len() > 1 && matches!(rows.wanted[..], [id] if is_named(raw, id));
         text.consume(offset + extent.bytes);
         rows.lines = line + extent.lines - 1;
-        return Ok(Some(Layout {
+        return Ok(Some(RowFormat {
             titles: std::mem::take(above),
             is_one_name,
-            ..Layout::new(dialect, header)
+            ..RowFormat::new(dialect, header)
         }));
     }
     Ok(None)
 }
 
-/// The layout of text that begins with a row.
+/// The row format of text that begins with a row.
 fn without_header(
     text: &mut Buffer<'_>,
     delimiters: &[u8],
     rows: &mut Rows<'_>,
-) -> Result<Layout, ReadError> {
+) -> Result<RowFormat, ReadError> {
     let (line, end) = (rows.lines + 1, line_end(text, 0)?);
     let has_lf = text.buffered()[..end].ends_with(b"\n");
     let (mut readings, mut fault) = (Vec::new(), String::new());
@@ -296,5 +296,5 @@ fn without_header(
     // A delimiter with which the line fails to parse may still be the right one.
     let widest = widest.filter(|(_, record)| record.len() > 1 || fault.is_empty());
     let (dialect, first) = widest.ok_or(ReadError::Line(line, fault))?;
-    Ok(Layout::new(*dialect, Header::numbered(first, rows)?))
+    Ok(RowFormat::new(*dialect, Header::numbered(first, rows)?))
 }

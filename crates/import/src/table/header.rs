@@ -28,6 +28,8 @@ const ROW_LIKE_TITLES_MAX: usize = 3;
 pub(crate) struct Header {
     pub places: ColumnMap,
     pub width: usize,
+    /// The number of fields in each row, once a row has shown it. See [`Self::is_padded`].
+    pub row_width: Option<usize>,
     /// The names that identify a repeated header. Empty if the table has no header.
     wanted: Vec<String>,
     record: Record,
@@ -88,6 +90,7 @@ impl Header {
             },
             places,
             width: record.len(),
+            row_width: None,
             record: record.clone(),
         })
     }
@@ -172,6 +175,7 @@ impl Header {
         Ok(Self {
             places,
             width,
+            row_width: Some(width),
             wanted: Vec::new(),
             record: Record::default(),
         })
@@ -195,9 +199,9 @@ impl Header {
             let mut cells = Cells::default();
             (0..record.len())
                 .for_each(|at| cells.add(name(at).as_bytes(), &cell(at, Role::Dimension)));
-            rows.hash_row(line, cells)?;
+            rows.hash_row(cells);
         } else if options.meters() > 0 {
-            (record.cells()).try_for_each(|cell| rows.warn_of_label(line, cell))?;
+            rows.find_label(record.cells());
         }
         if rows.searches_left > 0 {
             let others = (0..self.width).filter(|at| !self.places.cells.contains(at));
@@ -260,10 +264,22 @@ impl Header {
         }
         let is_header = matches!(kind, Kind::SameHeader | Kind::OtherHeader);
         if is_header {
+            rows.end_table()?;
             *self = Self::named(record, rows)?;
             rows.is_own_export = is_own_export(&record.names());
         }
         Ok(is_header)
+    }
+
+    pub(super) fn is_repeated(&self, record: &Record) -> bool {
+        names_all(record, &self.wanted)
+    }
+
+    /// Whether a record differs from the header only by delimiters at the end of one of them.
+    pub(super) fn is_padded(&self, record: &Record) -> bool {
+        let mut rest = record.len().min(self.width)..record.len().max(self.width);
+        !rest.is_empty()
+            && rest.all(|at| record.cell(at).is_empty() && self.record.cell(at).is_empty())
     }
 
     /// Whether a record is the rule under the header, or a footer such as `(2 rows)`.

@@ -19,17 +19,40 @@ pub(super) fn gzip(content: &[u8]) -> Vec<u8> {
 
 #[test]
 fn encodings_give_the_same_items() {
-    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+    for (order, name) in [
+        (u16::to_le_bytes as fn(u16) -> [u8; 2], "encoding=utf-16le"),
+        (u16::to_be_bytes, "encoding=utf-16be"),
+    ] {
         let utf16 = |text: &str| text.encode_utf16().flat_map(order).collect::<Vec<u8>>();
-        check(utf16(CLEAN), "", TWO);
+        check(utf16(CLEAN), name, TWO);
+        let unnamed = events(&utf16(CLEAN)[..], "");
+        let is_hint = |told: &str| told.starts_with('!') && told.contains("--encoding utf-16");
+        assert!(matches!(&unnamed[..], [one] if is_hint(one)), "{unnamed:?}");
+        for flag in ["encoding=latin1", "encoding=utf-8", "encoding=utf-16le"] {
+            check(utf16(&format!("\u{feff}{CLEAN}")), flag, TWO);
+        }
         check(gzip(&utf16(&format!("\u{feff}{CLEAN}"))), "", TWO);
         let broken = [utf16("id\n"), order(0xd800).into(), utf16("\n😀\n")].concat();
-        check(broken, "for=a", &["2: it is not UTF-16…", "😀@a"]);
+        let undecoded = "2: id \"\u{fffd}\" has a character that could not be decoded…";
+        check(broken, &format!("for=a {name}"), &[undecoded, "😀@a"]);
     }
     check(b"id,tenant\n1,caf\xe9\n2,caf\xe9", "encoding=cp1252", TWO);
     check(format!("\u{feff}{CLEAN}"), "encoding=latin-1", TWO);
-    check("id\né", "for=a encoding=latin1", &["2? Garbled", "Ã©@a"]);
-    check(b"\xff\xfe\0\0i\0\0\0", "", &["! the file is UTF-32…"]);
+    let garbled = "2: id \"Ã©\" looks like UTF-8 that --encoding garbles…";
+    check("id\né", "for=a encoding=latin1", &[garbled]);
+    check("id\né", "for=a encoding=latin1 literal=Ã©", &["Ã©@a"]);
+    let unnamed = b"id,tenant,note\n1,a,M\xfcller\n2,M\xfcller,\n";
+    check(
+        unnamed,
+        "",
+        &["1@a", "3: it is not UTF-8…--encoding windows-1252"],
+    );
+    // UTF-32 is not supported, and begins like UTF-16.
+    check(
+        b"\xff\xfe\0\0i\0\0\0",
+        "",
+        &["! line 1: the header has no column id; …"],
+    );
 }
 
 #[test]
@@ -200,13 +223,16 @@ fn json_and_decimals_in_parquet_are_spelt_like_other_types_with_a_warning() {
 
 #[test]
 #[cfg_attr(not(feature = "xlsx"), ignore = "needs the feature xlsx")]
-fn errors_and_formulas_that_were_never_calculated_are_pointed_out() {
+fn errors_and_formulas_that_were_never_calculated_are_refused() {
+    let refusal = "! line 2: \"formula\" has formulas whose stored result is 0…add --literal 0";
+    check(CELLS, "for=a id=formula", &["0@a", "0@a", "0@a", refusal]);
+    check(CELLS, "for=a id=formula literal=0", &["0@a"; 3]);
+    check(CELLS, "for=a id=counted", &["0@a", "1@a", "2@a"]);
+    let told = [2, 3, 4].map(|line| format!("{line}: id \"#NUM!\" looks like a spreadsheet's…"));
     check(
         CELLS,
-        "for=a id=formula",
-        &["0@a", "2? Uncalculated", "0@a", "0@a"],
+        "for=a id=error",
+        &told.each_ref().map(String::as_str),
     );
-    check(CELLS, "for=a id=counted", &["0@a", "1@a", "2@a"]);
-    let told = ["2? Null(\"#NUM!\")", "#NUM!@a", "#NUM!@a", "#NUM!@a"];
-    check(CELLS, "for=a id=error", &told);
+    check(CELLS, "for=a id=error literal=#NUM!", &["#NUM!@a"; 3]);
 }

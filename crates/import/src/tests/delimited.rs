@@ -224,3 +224,45 @@ fn other_quoting_is_read_on_request() {
         &[r#"a"b\c\@a"#],
     );
 }
+
+#[test]
+fn a_delimiter_may_end_every_row_or_the_header_but_a_shifted_row_is_invalid() {
+    let (both, extra) = (
+        &["a@t 1", "b@t 2"][..],
+        "wrong number of fields: 3 instead of 2…",
+    );
+    let (second, third) = (format!("2: {extra}"), format!("3: {extra}"));
+    for (content, told) in [
+        ("id,n\na,1,\nb,2,\n", both),
+        ("id,n,\na,1\nb,2\n", both),
+        ("id,n,\na,1,\nb,2,\n", both),
+        ("id;n\r\na;1;;\r\n\r\nb;2;;", both),
+        ("id,n\na,1\nb,2,\n", &["a@t 1", &third]),
+        ("id,n\na,1,\nb,2\n", &[&second, "b@t 2"]),
+        (
+            "id,n\na,1,\nb,2,250\n",
+            &["a@t 1", "3: wrong number of fields…"],
+        ),
+        (
+            "id,n,note\na,1,250,\nb,2,\n",
+            &["2: wrong number of fields: 4 instead of 3…", "b@t 2"],
+        ),
+        (
+            "id,n,note\na,1\n",
+            &["2: wrong number of fields: 2 instead of 3…"],
+        ),
+    ] {
+        check(content, "for=t value=n", told);
+        check_file(content, "for=t value=n", told);
+    }
+}
+
+#[test]
+fn a_shifted_row_does_not_hide_in_the_delimiter_that_ends_the_header() {
+    let told = [
+        "a@t 1",
+        "3: wrong number of fields: 3 instead of 2…",
+        "c@t 3",
+    ];
+    check_file("id,n,\na,1\nb,2,250\nc,3\n", "for=t value=n", &told);
+}

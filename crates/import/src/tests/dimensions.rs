@@ -8,12 +8,9 @@ use super::*;
 fn suspicious_values_get_one_warning_per_column_and_kind() {
     for (value, kind) in [
         ("41.0", "Decimal"),
-        ("NULL", "Null(\"NULL\")"),
-        ("1.18042E+17", "Exponent"),
         ("1,000", "Grouped"),
         ("=\"05\"", "Formula"),
         ("ann\u{a0}", "Padded"),
-        ("#SPILL!", "ErrorCell"),
         ("'-ann", "Escaped"),
     ] {
         let table = format!("id;n;who;team\n{value};1;{value};x\nb;2;{value};{value}\n");
@@ -26,6 +23,28 @@ fn suspicious_values_get_one_warning_per_column_and_kind() {
         ];
         check(table, "for=t value=n by=user=who by=team", &expected);
     }
+}
+
+#[test]
+fn a_changed_value_is_invalid_but_a_null_only_gets_a_warning() {
+    let table = |value: &str| format!("id;n;who\na;1;{value}\n");
+    let words = "for=t value=n by=who";
+    for (value, kind) in [
+        ("1.18042E+17", Suspect::Exponent),
+        ("#SPILL!", Suspect::ErrorCell),
+        ("M\u{fffd}ller", Suspect::Undecoded),
+    ] {
+        check(
+            table(value),
+            words,
+            &[&format!("2: dimension {}", kind.message(value))],
+        );
+        let told = format!("a@t 1 [{value}]");
+        check(table(value), &format!("{words} literal={value}"), &[&told]);
+    }
+    check(table("NULL"), words, &["2? Null in who", "a@t 1 [NULL]"]);
+    check(table("NA"), &format!("{words} literal=NA"), &["a@t 1 [NA]"]);
+    check(table("1.5e-3"), words, &["a@t 1 [1.5e-3]"]);
 }
 
 #[test]
@@ -52,24 +71,35 @@ fn ordinary_and_omitted_values_get_no_warning() {
 #[test]
 #[cfg_attr(not(feature = "xlsx"), ignore = "needs the feature xlsx")]
 fn a_sheet_loses_digits_after_the_fifteenth() {
-    let expected = [
-        "… [1.137]",
-        "… [1.137]",
-        "4? LostDigits in n",
-        "… [2000000000000000]",
-        "… [0.5 days]",
-    ];
+    let lost = "4: dimension \"2000000000000000\" of \"n\" is a number so long…";
+    let mut expected = ["… [1.137]", "… [1.137]", lost, "… [0.5 days]"];
     check(readings::XLSX, "for=t row by=n", &expected);
+    expected[2] = "… [2000000000000000]";
+    check(
+        readings::XLSX,
+        "for=t row by=n literal=2000000000000000",
+        &expected,
+    );
 }
 
 #[test]
 #[cfg_attr(not(feature = "parquet"), ignore = "needs the feature parquet")]
 fn parquet_floats_lose_digits_according_to_their_width() {
-    let expected = [
-        "… [0.1] [0.1]",
-        "2? LostDigits in f32",
-        "2? LostDigits in f64",
-        "… [30000000] [9500000000000000]",
-    ];
-    check(readings::PARQUET, "for=t row by=f32 by=f64", &expected);
+    for (literals, second) in [
+        (
+            "",
+            "2: dimension \"30000000\" of \"f32\" is a number so long…",
+        ),
+        (
+            "literal=30000000",
+            "2: dimension \"9500000000000000\" of \"f64\" is a number so long…",
+        ),
+        (
+            "literal=30000000 literal=9500000000000000",
+            "… [30000000] [9500000000000000]",
+        ),
+    ] {
+        let words = format!("for=t row by=f32 by=f64 {literals}");
+        check(readings::PARQUET, &words, &["… [0.1] [0.1]", second]);
+    }
 }

@@ -234,7 +234,7 @@ fn a_suggested_command_keeps_all_arguments() {
         let arguments = Vec::from_iter((0..count).map(|at| format!("f{at}")));
         let (name, bytes, file) = ("f1", Box::new(&b"user,org\n1,a\n"[..]), None);
         let input = Input { name, bytes, file };
-        let read = read_part_among(input, None, &arguments, &options(""), &mut |_| Ok(()));
+        let read = read(input, None, &arguments, &options(""), &mut |_| Ok(()));
         let told = read.unwrap_err().to_string();
         assert!(told.contains(files), "{told}");
     }

@@ -2,16 +2,22 @@
 //!
 //! Invariant: a small file gives the same whether it arrives at once or byte by byte.
 
+mod amounts;
+mod backlog;
 mod containers;
 mod delimited;
 mod dimensions;
+mod expanding;
 mod json;
 mod order;
 mod parts;
+mod ranges;
 mod readings;
+mod row_ids;
 mod shapes;
 mod spellings;
 mod times;
+mod totals;
 
 use std::io::{self, Read, Seek, Write};
 
@@ -30,8 +36,18 @@ impl Read for Trickle<'_> {
     }
 }
 
+/// The end of an input that a signal has stopped.
+struct Stopped;
+
+impl Read for Stopped {
+    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+        Err(io::Error::other(ReadError::Stopped))
+    }
+}
+
 /// Options from words such as `id=user null=`. In the time format `as`, `_` is a space. The
-/// word `unused` asks for the warnings about unused times and zones, and `detected` for that line.
+/// word `unused` asks for the warnings about unused times and zones, `detected` for that line, and
+/// `waits` for the line at which a pipe begins to wait.
 fn options(words: &str) -> Options {
     let mut options = Options::default();
     for word in words.split_whitespace() {
@@ -62,6 +78,7 @@ fn options(words: &str) -> Options {
                     column: value.into(),
                     zone: None,
                     format: None,
+                    suffix: None,
                 });
             }
             "tz" => options.time.as_mut().unwrap().zone = headcount_calendar::zone(value).ok(),
@@ -69,8 +86,12 @@ fn options(words: &str) -> Options {
                 let format = TimeFormat::new(&value.replace('_', " ")).unwrap();
                 options.time.as_mut().unwrap().format = Some(format);
             }
-            "skip-invalid" => options.skip_invalid = true,
-            "unused" | "detected" => {}
+            "suffix" => {
+                let suffix = TimeSuffix::ALL.into_iter().find(|one| one.name() == value);
+                options.time.as_mut().unwrap().suffix = suffix;
+            }
+            "literal" => options.literals.push(value.into()),
+            "unused" | "detected" | "waits" => {}
             _ => readings::set(options.readings.get_or_insert_default(), key, value),
         }
     }
@@ -102,7 +123,7 @@ fn events_of_file(content: impl AsRef<[u8]>, words: &str) -> Vec<String> {
 
 fn events_of(input: Input<'_>, part: Option<&Part>, words: &str) -> Vec<String> {
     let mut told = Vec::new();
-    let ended = read_part(input, part, &options(words), &mut |event| {
+    let ended = read(input, part, &[], &options(words), &mut |event| {
         told.extend(match event {
             Event::Warning {
                 kind: Warning::UnusedTimes | Warning::UnusedZone,
@@ -122,6 +143,9 @@ fn events_of(input: Input<'_>, part: Option<&Part>, words: &str) -> Vec<String> 
             Event::DimensionWarning {
                 line, column, kind, ..
             } => Some(format!("{line}? {kind:?} in {column}")),
+            Event::Decided { line, flag, .. } => Some(format!("{line}= {flag}")),
+            Event::Waiting { line, .. } if words.contains("waits") => Some(format!("{line} waits")),
+            Event::Waiting { .. } | Event::Currency { .. } => None,
             Event::Member(name) => Some(format!("> {name}")),
             Event::Detected(detected) if words.contains("detected") => Some(detected.to_string()),
             Event::Detected(_) | Event::Shown(_) | Event::Checking | Event::End { .. } => None,
@@ -134,9 +158,7 @@ fn events_of(input: Input<'_>, part: Option<&Part>, words: &str) -> Vec<String> 
 
 /// Compares all events. In `expected`, one `…` stands for any text.
 #[track_caller]
-fn check(content: impl AsRef<[u8]>, words: &str, expected: &[&str]) {
-    let content = content.as_ref();
-    let told = events(content, words);
+fn compare(content: &[u8], told: &[String], expected: &[&str]) {
     let fits = |(told, expected): (&String, &&str)| match expected.split_once('…') {
         Some((start, end)) => told.starts_with(start) && told.ends_with(end),
         None => told == expected,
@@ -144,6 +166,20 @@ fn check(content: impl AsRef<[u8]>, words: &str, expected: &[&str]) {
     let is_right = told.len() == expected.len() && told.iter().zip(expected).all(fits);
     let shown = quote::shown(content);
     assert!(is_right, "{shown} gave {told:#?}, not {expected:#?}");
+}
+
+/// Compares the events of a regular file.
+#[track_caller]
+fn check_file(content: impl AsRef<[u8]>, words: &str, expected: &[&str]) {
+    compare(content.as_ref(), &events_of_file(&content, words), expected);
+}
+
+/// Compares the events of a pipe.
+#[track_caller]
+fn check(content: impl AsRef<[u8]>, words: &str, expected: &[&str]) {
+    let content = content.as_ref();
+    let (told, shown) = (events(content, words), quote::shown(content));
+    compare(content, &told, expected);
     if content.len() < 10_000 {
         assert_eq!(
             events(Trickle(content), words),
@@ -155,12 +191,6 @@ fn check(content: impl AsRef<[u8]>, words: &str, expected: &[&str]) {
 
 #[test]
 fn a_stopped_input_yields_each_whole_row_and_not_the_unfinished_one() {
-    struct Stopped;
-    impl Read for Stopped {
-        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
-            Err(io::Error::other(ReadError::Stopped))
-        }
-    }
     for (content, words) in [
         ("tenant,id\na,1\na,23", ""),
         ("tenant;id\r\na;\"1\"\r\n", ""),
@@ -181,26 +211,13 @@ fn a_stopped_input_yields_each_whole_row_and_not_the_unfinished_one() {
 #[test]
 fn suspicious_values_count_as_written_and_get_one_warning() {
     for (value, kind) in [
-        ("NULL", "Null(\"NULL\")"),
-        ("\\N", "Null(\"\\\\N\")"),
-        ("NA", "Null(\"NA\")"),
-        ("nan", "Null(\"NaN\")"),
         ("5.0", "Decimal"),
         ("-5,00", "Decimal"),
-        ("1.23457E+15", "Exponent"),
-        ("1,23457E+15", "Exponent"),
-        ("1e+05", "Exponent"),
         ("1,000", "Grouped"),
         ("=\"05\"", "Formula"),
         ("5\u{a0}", "Padded"),
         ("'-Nx3_a", "Escaped"),
         ("''=1", "Escaped"),
-        ("Total", "Total"),
-        ("#NUM!", "Null(\"#NUM!\")"),
-        ("#SPILL!", "ErrorCell"),
-        ("#¿NOMBRE?", "ErrorCell"),
-        ("#NV", "ErrorCell"),
-        ("Err:502", "ErrorCell"),
     ] {
         let told = [
             &*format!("2? {kind}"),
@@ -212,8 +229,48 @@ fn suspicious_values_count_as_written_and_get_one_warning() {
     for value in [
         "007", "12e45", "10.0.0.0", "1.5", "nullable", "5.", "é", "#go!", "#FFF",
     ] {
-        assert_eq!(Warning::of(value), None, "{value}");
+        let told = format!("{value}@{value}");
+        check(format!("id;tenant\n{value};{value}\n"), "", &[&told]);
     }
+}
+
+#[test]
+fn a_value_that_stands_for_others_is_invalid_unless_it_is_literal_or_null() {
+    for (values, kind) in [
+        (
+            &["NULL", "\\N", "NA", "nan", "-", "#N/A"][..],
+            Suspect::Null,
+        ),
+        (&["1.23457E+15", "1,23457E+15", "1e+05"], Suspect::Exponent),
+        (
+            &["#NUM!", "#SPILL!", "#¿NOMBRE?", "#NV", "####", "Err:502"],
+            Suspect::ErrorCell,
+        ),
+        (&["M\u{fffd}ller"], Suspect::Undecoded),
+    ] {
+        for value in values {
+            let (rows, why) = (
+                format!("id;tenant\n{value};a\nb;{value}\n"),
+                kind.message(value),
+            );
+            let told = [&*format!("2: id {why}"), &format!("3: tenant {why}")];
+            check(&rows, "", &told);
+            check(&rows, "literal=other", &told);
+            let told = [&*format!("{value}@a"), &format!("b@{value}")];
+            check(&rows, &format!("literal={value}"), &told);
+            check(&rows, &format!("null={value}"), &["null"; 2]);
+        }
+    }
+    check(
+        "id\n-\n",
+        "for=t",
+        &["2: id \"-\" looks like a missing value…add --literal=-"],
+    );
+    check(
+        "id\n#NV\n",
+        "for=t",
+        &["2: id \"#NV\" looks like a spreadsheet's…--literal '#NV'"],
+    );
 }
 
 proptest! {

@@ -1,57 +1,103 @@
 //! The order of day and month, as all times of a file show it.
 //!
-//! Invariant: no case has a format suggested that one of its rows disproves.
+//! Invariant: no case has a format applied that one of its rows disproves.
 
 use super::times::check_times;
 use super::*;
 
-/// Why files with these times are refused.
-fn refusal(format: &str, files: &[&[&str]]) -> Option<String> {
-    let options = options(&format!("for=t time=at as={format}"));
-    let mut order = Survey::of_order(&options)?;
-    for times in files {
-        let text = format!("id;at\na;{}\n", times.join("\na;"));
-        let input = Input {
-            name: "a",
-            bytes: Box::new(text.as_bytes()),
-            file: None,
-        };
-        order = survey(order, input, None, &options, &mut |event| {
-            assert!(matches!(event, Event::Checking), "{event:?}");
-            Ok(())
-        });
-    }
-    order.refused_file().map(|_| order.to_string())
+/// What a regular file with these times gives.
+fn file_of(times: &[&str], words: &str) -> Vec<String> {
+    let text = format!("id;at\na;{}\n", times.join("\na;"));
+    events_of_file(text, &format!("for=t time=at tz=UTC {words}"))
+}
+
+/// Why a file with these times is refused.
+fn refusal(format: &str, times: &[&str]) -> Option<String> {
+    let last = file_of(times, &format!("as={format}")).pop()?;
+    last.strip_prefix("! ").map(str::to_owned)
 }
 
 #[test]
-fn only_formats_that_all_rows_allow_are_suggested() {
-    for (times, format) in [
-        (&["03/04/2025", "n/a", "", "13/04/2025"][..], "%d/%m/%Y"),
-        (&["03/04/2025", "04/13/2025", "31/31/2025"], "%m/%d/%Y"),
-        (&["3/4/2025 1:00", "4/13/2025 1:00:30"], "%m/%d/%Y %H:%M"),
+fn the_only_format_that_all_rows_allow_is_applied_and_its_flag_says_the_same() {
+    for (times, format, first) in [
         (
-            &["3/4/2025 1:00:00", "4/13/2025 1:00:00.5"],
-            "%m/%d/%Y %H:%M:%S%.f",
+            &["03/04/2025", "n/a", "", "13/04/2025"][..],
+            "%d/%m/%Y",
+            "2025-04-03T00:00",
         ),
-        (&["03.04.25", "31.01.25"], "%d.%m.%y"),
-        (&["03042025", "04132025"], "%m%d%Y"),
+        (
+            &["03/04/2025", "04/13/2025", "31/31/2025"],
+            "%m/%d/%Y",
+            "2025-03-04T00:00",
+        ),
+        (
+            &["3/4/2025 1:00 PM", "4/13/2025", "4/14/2025, 1:00:30.5"],
+            "%m/%d/%Y",
+            "2025-03-04T13:00",
+        ),
+        (
+            &["3/4/2025 1:00 +02:00", "13/4/2025 24:00"],
+            "%d/%m/%Y",
+            "2025-04-02T23:00",
+        ),
+        (
+            &["05/05/2025", "06/05/2025", "13/05/2025"],
+            "%d/%m/%Y",
+            "2025-05-05T00:00",
+        ),
+        (&["03.04.98", "31.01.98"], "%d.%m.%y", "1998-04-03T00:00"),
+        (&["03042025", "04132025"], "%m%d%Y", "2025-03-04T00:00"),
+        (&["20250304"], "%Y%m%d", "2025-03-04T00:00"),
     ] {
-        let told =
-            format!("! line 2: …is not guessed; name its form with --time-format '{format}'");
+        let mut told = file_of(times, "");
+        let decided = Vec::from_iter(told.extract_if(.., |event| event.contains("= --")));
+        assert!(
+            matches!(&decided[..], [one] if one.ends_with(&format!(" '{format}'"))),
+            "{decided:?}"
+        );
+        assert_eq!(told[0], format!("a@t {first}:00Z"));
+        assert_eq!(file_of(times, &format!("as={format}")), told);
+    }
+}
+
+#[test]
+fn a_column_that_fits_several_orders_is_refused_with_their_flags() {
+    for (times, flags) in [
+        (
+            &["03/04/2025", "12/04/2025"],
+            "'%d/%m/%Y' or --time-format '%m/%d/%Y'",
+        ),
+        // The clock must not decide, although one order gives a later month than this.
+        (
+            &["01/12/2199", "02/12/2199"],
+            "'%d/%m/%Y' or --time-format '%m/%d/%Y'",
+        ),
+        (
+            &["13/05/14", "15/05/16"],
+            "'%d/%m/%y' or --time-format '%y/%m/%d'",
+        ),
+    ] {
+        let told = format!(
+            "! line 2: time \"{}\" can be read…--time-format {flags}",
+            times[0]
+        );
         check_times(times, "tz=UTC", &[&told]);
     }
+    assert_eq!(file_of(&["05/05/2025"], ""), ["a@t 2025-05-05T00:00:00Z"]);
 }
 
 #[test]
-fn a_file_with_both_orders_gets_no_suggestion() {
-    let told = "! line 2: …no one format fits all times: compare it with \"05/13/2025\" (my \
-        file, line 4); correct such rows, or load them apart from each other";
-    check_times(
-        &["13/05/2025", "01/05/2025", "05/13/2025"],
-        "tz=UTC",
-        &[told],
-    );
+fn both_orders_refuse_a_file_and_make_a_row_of_a_pipe_invalid() {
+    let times = ["13/05/2025", "05/13/2025"];
+    let why = "time \"05/13/2025\" has another form than \"13/05/2025\" on line 2; correct one of \
+        them, or name the right form with --time-format";
+    assert_eq!(file_of(&times, "")[2..], [format!("! line 3: {why}")]);
+    let told = [
+        "2= --time-format '%d/%m/%Y'",
+        "a@t 2025-05-13T00:00:00Z",
+        &format!("3: {why}"),
+    ];
+    check_times(&times, "tz=UTC", &told);
     let (times, told) = (
         ["1746100800", "01/05/2025"],
         "3: time \"01/05/2025\" is neither…",
@@ -83,46 +129,36 @@ fn a_file_that_only_the_swapped_format_fits_is_refused() {
         ),
         ("%Y-%d-%m", &["2025-05-01", "", "2025-05-13"], "%Y-%m-%d"),
     ] {
-        let why = refusal(format, &[times]).unwrap();
+        let why = refusal(format, times).unwrap();
         assert!(
             why.starts_with("line 4: ") && why.contains(&format!("'{swapped}'")),
             "{why}"
         );
     }
-    assert!(refusal("%d/%m/%Y", &[&[european], &[either], &[american]]).is_some());
     for times in [
         &[either][..],
         &[either, "31/31/2025", "05/01/2999"],
         &[american, european],
     ] {
-        assert_eq!(refusal("%d/%m/%Y", &[times]), None, "{times:?}");
+        assert_eq!(refusal("%d/%m/%Y", times), None, "{times:?}");
     }
-    assert!(Survey::of_order(&options("time=at as=%d_%b_%Y")).is_none());
 }
 
 #[test]
-fn a_row_that_only_the_swapped_format_fits_gets_a_warning() {
-    let told = ["a@t 2025-01-05T00:00:00Z", "3? SwappedTime", "3: time …"];
-    check_times(&["05/01/2025", "05/13/2025"], "tz=UTC as=%d/%m/%Y", &told);
-}
-
-#[test]
-fn so_does_one_whose_time_of_day_has_another_form() {
+fn a_row_that_only_the_swapped_format_fits_says_so_whatever_its_time_of_day() {
     let times = ["03/04/2025 10:00", "25/03/2025", "03/25/2025"];
     let told = [
         "a@t 2025-04-03T10:00:00Z",
-        "3: time …",
-        "4? SwappedTime",
-        "4: time …",
+        "3: time \"25/03/2025\" does not fit…",
+        "4: time \"03/25/2025\" is valid only with day and month swapped…",
     ];
     check_times(&times, "tz=UTC as=%d/%m/%Y_%R", &told);
-    assert_eq!(refusal("%d/%m/%Y_%R", &[&times[..2]]), None);
 }
 
 #[test]
 fn a_typo_after_the_year_is_one_invalid_row() {
     for format in ["%Y-%m-%d", "%F", "%y%m%d", "%R_%Y/%-m/%e"] {
-        assert!(Survey::of_order(&options(&format!("time=at as={format}"))).is_none());
+        assert!(TimeFormat::new(format).unwrap().swapped().is_none());
     }
     let told = ["a@t 2025-03-04T00:00:00Z", "3: time …"];
     check_times(&["2025-03-04", "2025-13-01"], "tz=UTC as=%Y-%m-%d", &told);
@@ -141,6 +177,6 @@ fn a_fraction_of_a_day_is_not_taken_for_hours_and_minutes() {
     check(
         "id,Date,Time\na,2025-05-01,09.30\n",
         words,
-        &["! …'%Y-%m-%d %H.%M'"],
+        &["2= …'%Y-%m-%d %H.%M'", "a@t 2025-05-01T09:30:00Z"],
     );
 }

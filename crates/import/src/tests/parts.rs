@@ -27,10 +27,11 @@ fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
 fn events_below(dir: &tempfile::TempDir, below: &str, words: &str) -> Vec<String> {
     let root = format!("{}/", dir.path().display());
     let of_part = |part: &Part| {
+        let file = File::open(&part.path).unwrap();
         let input = Input {
             name: part.path.to_str().unwrap(),
-            bytes: Box::new(File::open(&part.path).unwrap()),
-            file: None,
+            bytes: Box::new(&file),
+            file: Some(&file),
         };
         events_of(input, Some(part), words)
     };
@@ -98,12 +99,15 @@ fn a_path_may_have_any_column() {
 fn a_folder_that_cannot_be_listed_whole_is_refused() {
     let dir = folder(&[
         ("empty/_SUCCESS", ""),
+        ("link/a", ""),
         ("loop/a", ""),
         ("two/t=1/t=2/a", ""),
     ]);
     symlink(".", dir.path().join("loop/b")).unwrap();
+    symlink("gone", dir.path().join("link/b")).unwrap();
     for (below, why) in [
         ("empty", "has no files"),
+        ("link", "link/b: No such file"),
         ("loop", "loop"),
         ("two", "two values"),
     ] {
@@ -152,17 +156,61 @@ fn a_zip_that_is_damaged_or_nested_yields_no_row() {
 }
 
 #[test]
-fn the_log_of_a_table_is_pointed_out() {
+fn the_files_of_a_table_with_a_log_are_refused() {
     for log in ["_delta_log", ".hoodie", "_spark_metadata"] {
         let entry = format!("o/t/{log}/0");
         let files = [("o/s/a", "id\n1\n"), ("o/t/D=1/a", "id\n2\n"), (&entry, "")];
-        let (dir, told) = (folder(&files), ["1@a", "2? TableLog", "2@a"]);
-        assert_eq!(events_below(&dir, "o", "for=a"), told);
+        let why = format!("! it belongs to a table with the log {log}, …name its current files");
+        let (dir, told) = (folder(&files), ["1@a", &why]);
+        compare(b"o", &events_below(&dir, "o", "for=a"), &told);
         for below in ["o/t", "o/t/", "o/t/D=1"] {
-            assert_eq!(events_below(&dir, below, "for=a"), told[1..]);
+            compare(
+                below.as_bytes(),
+                &events_below(&dir, below, "for=a"),
+                &told[1..],
+            );
         }
         let archive = zip(&files.map(|(name, content)| (name, content.as_bytes())));
-        check(archive, "for=a", &["> …", told[0], "> …", told[1], told[2]]);
+        check(archive, "for=a", &["> …", told[0], "> …", told[1]]);
+    }
+}
+
+#[test]
+fn a_part_is_skipped_only_if_its_name_is_a_companions_and_it_lacks_the_columns() {
+    let (prose, skipped) = ("# Usage\n\nExported in May, by tenant.\n", "1? Skipped");
+    for (name, content, told) in [
+        ("README.md", prose, skipped),
+        ("readme.txt", prose, skipped),
+        ("LICENSE", prose, skipped),
+        (
+            "may-Manifest.json",
+            "{\"files\":[\"a.csv\"],\"rows\":1}",
+            skipped,
+        ),
+        ("manifest.csv", "file,rows\na.csv,1\n", skipped),
+        ("~$book.xlsx", "\u{3}ann", skipped),
+        ("manifest.csv", "id,tenant\n1,a\n", "1@a"),
+        ("metadata.json", "{\"id\":1,\"tenant\":\"a\"}", "1@a"),
+        (
+            "manifest.csv",
+            "id,tenant\n,a\n",
+            "2: id must not be empty…",
+        ),
+        (
+            "licenses-may.csv",
+            "file,rows\na.csv,1\n",
+            "! line 1: the header has no column id…",
+        ),
+    ] {
+        let dir = folder(&[(&format!("o/{name}"), content)]);
+        compare(name.as_bytes(), &events_below(&dir, "o", ""), &[told]);
+        let archive = zip(&[(name, content.as_bytes()), ("~z", b"id,tenant\n2,b\n")]);
+        let all = ["> …", told, "> …", "2@b"];
+        check(
+            archive,
+            "",
+            &all[..if told.starts_with('!') { 2 } else { 4 }],
+        );
     }
 }
 

@@ -68,26 +68,46 @@ fn amounts_are_read_as_the_flag_says_and_never_guessed() {
         ("0,125", "misfit", "0.125"),
         ("1,5e-3", "misfit", "0.0015"),
     ] {
-        assert!(
-            amount(text, "").ends_with("--decimal . or --decimal ,"),
-            "{text}"
-        );
+        // Without the flag, a cell is read if only one separator fits it.
+        let unflagged = amount(text, "");
+        match [point, comma] {
+            [only, "misfit"] | ["misfit", only] => {
+                assert_eq!(unflagged.rsplit(' ').next(), Some(only), "{text}");
+            }
+            _ if point == comma => assert_eq!(unflagged, point, "{text}"),
+            _ => assert!(
+                unflagged.ends_with("--decimal '.' or --decimal ','"),
+                "{text}"
+            ),
+        }
         for (flag, expected) in [("decimal=.", point), ("decimal=,", comma)] {
             let read = amount(text, flag);
             let is_misfit = read.contains("does not fit --decimal");
             assert_eq!(if is_misfit { "misfit" } else { &read }, expected, "{text}");
         }
     }
+}
+
+#[test]
+fn an_amount_without_a_doubtful_separator_needs_no_flag_and_a_unit_is_refused() {
     for (text, read) in [
         ("+007", "7"),
         ("-.5", "-0.5"),
         ("5.", "5"),
         ("1e-3", "0.001"),
+        ("1.250e3", "1250"),
+        ("'-2.50", "-2.5"),
+        ("'+7", "7"),
+        ("$-", "0"),
+        (" $ -   ", "0"),
+        ("- €", "0"),
+        ("１２３", "123"),
+        ("－１２．５", "-12.5"),
     ] {
         assert_eq!(amount(text, ""), read);
     }
     for text in [
-        "5%", "5K", "5 MIO", "-(5)", "$5€", "1,2,3", "-", ".", "1e", "NaN", "1-2",
+        "5%", "5K", "5 MIO", "-(5)", "$5€", "1,2,3", "-", ".", "1e", "NaN", "1-2", "'-", "''-2",
     ] {
         assert!(amount(text, "decimal=.").contains("is no number"), "{text}");
     }
@@ -98,17 +118,11 @@ fn amounts_are_read_as_the_flag_says_and_never_guessed() {
 }
 
 #[test]
-fn doubtful_amounts_count_with_a_warning() {
-    assert_eq!(amount("1.137", ""), "1.137 2? Point");
-    assert_eq!(amount("1.137", "decimal=."), "1.137");
-    assert_eq!(amount("1.5E+11", ""), "2? RoundedAmount 150000000000");
-    check(
-        "id,n\na,1.137\nb,2.5\n",
-        "for=t value=n",
-        &["a@t 1.137", "b@t 2.5"],
-    );
-    let told = ["a@t 1", "3? Currencies", "b@t 2"];
-    check("id,n\na,$1\nb,2€\n", "for=t value=n decimal=.", &told);
+fn a_rounded_amount_is_invalid_unless_it_is_literal() {
+    let refused = amount("1.5E+11", "");
+    assert!(refused.starts_with("2: value \"1.5E+11\" of \"n\" looks like a number that a"));
+    assert_eq!(amount("1.5E+11", "literal=1.5E+11"), "150000000000");
+    assert_eq!(amount("1.5E+10", ""), "15000000000");
 }
 
 #[test]
@@ -165,7 +179,7 @@ fn a_revision_is_a_whole_number_or_a_time_in_microseconds() {
 }
 
 #[test]
-fn a_row_of_subtotals_counts_with_a_warning() {
+fn a_labelled_row_that_is_no_sum_counts_with_a_warning() {
     for (label, is_warned) in [
         ("Total", true),
         ("large Total", true),
@@ -180,7 +194,7 @@ fn a_row_of_subtotals_counts_with_a_warning() {
         for words in ["row", "by=k", ""] {
             let rows = format!("id,k,n\na,{label},1\n");
             let told = events(rows.as_bytes(), &format!("for=t value=n {words}")).join(" ");
-            assert_eq!(told.contains("2? Subtotal"), is_warned, "{label}: {told}");
+            assert_eq!(told.contains("2? Label"), is_warned, "{label}: {told}");
         }
     }
 }
@@ -188,7 +202,8 @@ fn a_row_of_subtotals_counts_with_a_warning() {
 #[test]
 #[cfg_attr(not(feature = "xlsx"), ignore = "needs the feature xlsx")]
 fn a_sheet_has_currencies_in_its_formats_and_formulas_have_fifteen_digits() {
-    let told = ["a@t 5", "b@t 5", "c@t 5", "3? Currencies"];
+    let refusal = "! line 3: the currency is …into a meter of its own";
+    let told = ["a@t 5", "b@t 5", "c@t 5", refusal];
     check(MONEY, "for=t value=named", &told);
     check(MONEY, "for=t value=quoted", &told);
     check(MONEY, "for=t value=one", &told[..3]);
@@ -317,7 +332,8 @@ fn the_columns_of_a_folder_are_cells_of_its_rows() {
 fn equal_rows_are_numbered_in_each_argument() {
     let mut ids = RowIds::default();
     let mut argument = |rows: usize| {
-        let told = Vec::from_iter((0..rows).map(|_| ids.next(1, ROW).unwrap()));
+        let told = (0..rows).map(|_| ids.next(0, 1, ROW).unwrap());
+        let told = Vec::from_iter(told.map(|row| (row.id, row.is_shared)));
         ids.end_argument();
         told
     };
@@ -434,21 +450,4 @@ fn a_byte_order_mark_before_a_row_is_only_in_its_hash() {
         "row value=n",
         &[&format!("{}@t 5", &hash[..32])],
     );
-}
-
-#[test]
-fn a_last_row_that_sums_the_others_gets_a_warning() {
-    for (amounts, warning) in [
-        ("40 2.5 -1 41.5", Some("5? SumOfRows")),
-        ("33.33 33.33 33.33 100", Some("5? SumOfRows")),
-        ("40 2 42 7", None),
-        ("40 2 43", None),
-        ("0 5 5", None),
-        ("5 -5 0", None),
-    ] {
-        let rows = String::from_iter(amounts.split(' ').map(|amount| format!("a,{amount}\n")));
-        let told = events(format!("id,n\n{rows}").as_bytes(), "for=t value=n");
-        let found = told.iter().find(|event| event.contains('?'));
-        assert_eq!(found.map(String::as_str), warning, "{amounts}");
-    }
 }

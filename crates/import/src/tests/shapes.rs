@@ -203,7 +203,7 @@ fn a_joined_id_is_a_line_of_csv() {
         "x,\"y,z\"@t",
         "\"x\"\"\",z@t",
         "1,234@t",
-        "6? Null(\"NULL\")",
+        "6? Null",
         "NULL,1@t",
         "7: id must not be empty…",
     ];

@@ -74,35 +74,71 @@ fn a_spelling_without_an_offset_needs_the_zone() {
 }
 
 #[test]
-fn a_first_time_in_a_rare_form_is_one_invalid_row() {
+fn a_first_time_that_lacks_a_zone_ends_the_file_and_one_without_a_form_is_one_invalid_row() {
     for first in [
         "2025-05-01 12:00:00 EST",
         "Thu May  1 14:00:00 2025",
         "May 1, 2025 @ 14:00:00.000",
         "2025-05-01\u{a0}12:00",
-        "2025-05-13-14.00.00.000000",
-        "13MAY2025:14:00:00",
-        "5/13/2025 2:00 PM UTC",
-        "13 05 2025",
-        "05132025",
+        "2025-05-01 12:00",
+        "1 May 2025",
     ] {
-        let times = [first, "2025-05-01T12:00:00Z"];
-        check_times(&times, "skip-invalid", &["2: time …", NOON]);
+        let told = format!("! line 2: time {}…", quote::shown(first));
+        check_times(&[first, "1746100800"], "", &[&told]);
     }
     for first in [
-        "2025-05-01 12:00",
+        "2025-05-13-14.00.00.000000",
+        "13MAY2025:14:00:00",
+        "13 05 2025",
+        "05132025",
         "13/05/2025 12:00",
-        "1 May 2025",
         "20250501",
     ] {
-        check_times(&[first, "1746100800"], "skip-invalid", &["! line 2: …"]);
+        let told = ["2= --time-format …", "! line 2: time …--tz Europe/Berlin"];
+        check_times(&[first, "1746100800"], "", &told);
     }
-    // One row is no ground for a suggestion.
     check_times(
-        &["03 04 2025"],
-        "skip-invalid",
-        &["2: time …'%d.%m.%Y %H:%M'"],
+        &["soon", "1746100800"],
+        "",
+        &["2: time \"soon\" is neither…", NOON],
     );
+    let either = "! line 2: …--time-format '%d %m %Y' or --time-format '%m %d %Y'";
+    check_times(&["03 04 2025"], "tz=UTC", &[either]);
+}
+
+#[test]
+fn the_end_of_a_day_is_the_next_midnight_and_a_month_is_its_first_day() {
+    for (time, words, day) in [
+        ("2025-05-31 24:00", "", "2025-06-01"),
+        ("2024-12-31T24:00:00Z", "", "2025-01-01"),
+        ("28.02.2025 24:00", "as=%d.%m.%Y", "2025-03-01"),
+        ("2025-05", "", "2025-05-01"),
+        ("May 2025", "", "2025-05-01"),
+        ("2025-05", "as=%Y-%m", "2025-05-01"),
+        ("May-25", "as=%b-%y", "2025-05-01"),
+    ] {
+        check_times(
+            &[time],
+            &format!("tz=UTC {words}"),
+            &[&format!("a@t {day}T00:00:00Z")],
+        );
+    }
+    // That day had 23 hours.
+    check_times(
+        &["2025-03-30 24:00"],
+        "tz=Europe/Berlin",
+        &["a@t 2025-03-30T22:00:00Z"],
+    );
+    for time in [
+        "2025-05-31 24:01",
+        "2025-05-31 24:00:01",
+        "2025-13",
+        "May-25",
+    ] {
+        check_times(&[time], "tz=UTC", &["2: time …"]);
+    }
+    let told = ["a@t 2025-05-02T00:00:00Z", NOON];
+    check_times(&["2025/05/02", "2025/5/1 12:00"], "tz=UTC", &told);
 }
 
 #[test]
@@ -178,7 +214,7 @@ fn days_and_ticks_are_read_by_the_format_that_is_suggested() {
     );
     check_times(&["44316.5"], "tz=UTC as=excel1904", &[NOON]);
     let ticks = ["638816976000000000"];
-    check_times(&ticks, "", &["2? Ticks", "a@t 1990-…"]);
+    check_times(&ticks, "", &["2: time …use --time-format ticks, and --tz"]);
     check_times(&ticks, "tz=UTC as=ticks", &[NOON]);
 }
 

@@ -67,9 +67,8 @@ fn a_missing_zone_ends_the_file_unless_earlier_rows_needed_none() {
 
 #[test]
 fn day_and_month_are_never_guessed() {
-    let both = "! line 2: time \"03/04/2025\" is not guessed, and the times that were read fit \
-        more than one order; name its form with --time-format '%d/%m/%Y' or --time-format \
-        '%m/%d/%Y'";
+    let both = "! line 2: time \"03/04/2025\" can be read in more than one way, unless another row \
+        tells which; name its form, with --time-format '%d/%m/%Y' or --time-format '%m/%d/%Y'";
     check_times(&["03/04/2025", "12/04/2025"], "tz=UTC", &[both]);
     let days = ["a@t 2025-04-03T00:00:00Z", "a@t 2025-03-04T00:00:00Z"];
     check_times(&["03/04/2025"], "tz=UTC as=%d/%m/%Y", &days[..1]);
@@ -77,7 +76,7 @@ fn day_and_month_are_never_guessed() {
 }
 
 #[test]
-fn the_format_that_an_error_suggests_reads_the_time() {
+fn a_time_with_one_reading_needs_no_format_and_the_format_that_is_told_reads_it() {
     for (text, format) in [
         ("13.05.2025 14:00", "%d.%m.%Y %H:%M"),
         ("5/13/2025 2:00:00 PM", "%m/%d/%Y %I:%M:%S %p"),
@@ -98,10 +97,15 @@ fn the_format_that_an_error_suggests_reads_the_time() {
             "%A, %d-%b-%y %H:%M:%S %Z",
         ),
     ] {
-        let told = format!("! line 2: time …name its form with --time-format '{format}'");
-        check_times(&[text], "tz=UTC", &[&told]);
-        let words = format!("tz=UTC as={}", format.replace(' ', "_"));
-        check_times(&[text], &words, &["a@t 2025-05-13T14:00:00Z"]);
+        let time = "a@t 2025-05-13T14:00:00Z";
+        let content = format!("id;at\na;{text}\n");
+        let mut told = events(content.as_bytes(), "for=t time=at tz=UTC");
+        assert_eq!(told.pop().unwrap(), time, "{text}");
+        let decided = told.iter().map(|flag| flag.split('\'').nth(1).unwrap());
+        for format in decided.chain([format]) {
+            let words = format!("tz=UTC as={}", format.replace(' ', "_"));
+            check_times(&[text], &words, &[time]);
+        }
     }
     let zoned = ["2025-05-01 21:00 Asia/Tokyo"];
     check_times(&zoned, "as=%F_%R_%Q", &[NOON]);
@@ -213,7 +217,7 @@ fn the_dates_of_a_sheet_are_local() {
         "a@t 2025-05-01T10:15:00Z",
         "b@t 2025-04-30T22:00:00Z",
         "c@t 2025-05-01T12:00:00Z",
-        "5: time \"45778.5\" is before 1980…",
+        "5: time \"45778.5\" is no Unix time…use --time-format 'excel'",
         "6: time is a duration or a boolean",
         "7: time \"1904-01-01T12:00:00\" is before 1980…",
         "8: time is empty",
@@ -227,6 +231,11 @@ fn the_dates_of_a_sheet_are_local() {
     ];
     let told = events(XLSX, "for=t time=mixed tz=UTC as=%d/%m/%Y");
     assert_eq!(told[..3], mixed);
+    let last = events(XLSX, "for=t time=mixed tz=UTC").pop().unwrap();
+    assert!(
+        last.starts_with("! line 3: ") && last.contains("both dates and text"),
+        "{last}"
+    );
 }
 
 proptest! {
@@ -236,7 +245,8 @@ proptest! {
         words in "(tz=Asia/Tokyo)? (as=%d/%m/%Y|as=%s)?",
     ) {
         let content = format!("id;at\na;{text}\n");
-        let told = events(content.as_bytes(), &format!("for=t time=at {words}"));
+        let mut told = events(content.as_bytes(), &format!("for=t time=at {words}"));
+        told.retain(|event| !event.starts_with("2= --"));
         prop_assert_eq!(told.len(), 1);
     }
 

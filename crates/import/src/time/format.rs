@@ -5,11 +5,12 @@
 use std::ops::Range;
 
 use jiff::Timestamp;
+use jiff::civil::{Date, DateTime};
 use jiff::fmt::strtime::{self, BrokenDownTime};
 use jiff::tz::TimeZone;
 
 use super::counted::{Epoch, ticks};
-use super::spelled::plain;
+use super::spelled::{plain, read_after};
 use super::zone::Zone;
 use super::{Moment, TimeFault};
 
@@ -19,12 +20,15 @@ const SAMPLE: Timestamp = Timestamp::constant(1_763_919_956, 0);
 const MONTHS: [char; 6] = ['m', 'b', 'B', 'h', 'F', 'D'];
 /// The directives that set the year.
 const YEARS: [char; 4] = ['Y', 'y', 'F', 'D'];
+/// The directives that set the hour.
+const HOURS: &str = "HIklRT";
 /// Maximum number of word boundaries in a time at which its date is searched for.
 const WORDS_MAX: usize = 8;
-/// The years for which a format is suggested. Needed because `%Y` also accepts `25`.
+/// The years for which a format is tried. Needed because `%Y` also accepts `25`.
 const LIKELY_YEARS: Range<i16> = 1980..2200;
 
-/// A `strptime` pattern with a whole date, or one of `excel`, `excel1904` and `ticks`.
+/// A `strptime` pattern with a whole date or a month, or one of `excel`, `excel1904` and `ticks`. A
+/// pattern of a date alone lets a time of day follow, in any usual spelling.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimeFormat {
     text: String,
@@ -40,6 +44,8 @@ enum Form {
         zone: Option<Range<usize>>,
         /// Whether its literal text says that the times are in UTC.
         is_utc: bool,
+        /// Whether it has neither a time of day nor a zone.
+        is_date: bool,
     },
     Days(Epoch),
     Ticks,
@@ -64,11 +70,14 @@ impl TimeFormat {
     pub(super) fn of_pattern(text: &str) -> Self {
         let pattern = plain(text).into_owned();
         let zone = directives(&pattern).find(|(_, letter)| *letter == 'Z');
+        let is_utc = names_utc(&pattern);
+        let is_of_date = |(_, letter)| "YymdebBhaAFD".contains(letter);
         Self {
             text: text.to_owned(),
             form: Form::Pattern {
                 zone: zone.map(|(place, _)| place),
-                is_utc: names_utc(&pattern),
+                is_utc,
+                is_date: !is_utc && directives(&pattern).all(is_of_date),
                 pattern,
             },
         }
@@ -98,7 +107,6 @@ impl TimeFormat {
     }
 
     /// The format as it was given.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
     }
@@ -127,6 +135,15 @@ impl TimeFormat {
         starts.any(|start| begins_with(&pattern[date.clone()], &text[start..]))
     }
 
+    /// Whether the format itself says what follows a time of day: an offset, or a second time.
+    pub(crate) fn has_suffix(&self) -> bool {
+        let count = |letters: &str| {
+            let all = directives(&self.text);
+            all.filter(|(_, letter)| letters.contains(*letter)).count()
+        };
+        count("zZQ") > 0 || count(HOURS) > 1
+    }
+
     /// Adapts the format `excel` to a workbook whose days count from `epoch`.
     pub(super) fn in_workbook(mut self, epoch: Epoch) -> Self {
         if matches!(self.form, Form::Days(own) if own.day_0 == Epoch::OF_1900.day_0) {
@@ -152,10 +169,40 @@ impl TimeFormat {
             Form::Days(epoch) => counted(epoch.read(text), "days"),
             Form::Ticks => counted(ticks(text), "ticks"),
             Form::Pattern { .. } => {
-                let (parts, zone) = self.parts(&plain(text)).map_err(TimeFault::Misfit)?;
+                let text = plain(text);
+                if let Some(moment) = self.read_with_clock(&text) {
+                    return Ok(moment);
+                }
+                let (parts, zone) = match self.parts(&text) {
+                    Ok(parts) => parts,
+                    Err(why) => return self.day_end(&text).ok_or(TimeFault::Misfit(why)),
+                };
                 moment(&parts, zone).map_err(|error| TimeFault::Misfit(cause(&error)))
             }
         }
+    }
+
+    /// Reads a local time that ends with `24:00`, which `jiff` does not parse.
+    fn day_end(&self, text: &str) -> Option<Moment> {
+        let (day, seconds) = text
+            .rsplit_once(" 24:00")
+            .filter(|(_, rest)| ["", ":00"].contains(rest))?;
+        let start = civil(&self.parts(&format!("{day} 00:00{seconds}")).ok()?.0).ok()?;
+        start.tomorrow().ok().map(Moment::Local)
+    }
+
+    /// Reads a text that has a time of day after the date, if the pattern is a date alone.
+    fn read_with_clock(&self, text: &str) -> Option<Moment> {
+        let Form::Pattern {
+            pattern,
+            is_date: true,
+            ..
+        } = &self.form
+        else {
+            return None;
+        };
+        let (parts, length) = BrokenDownTime::parse_prefix(pattern, text).ok()?;
+        read_after(parts.to_date().ok()?, text.get(length..)?).ok()
     }
 
     /// The fields that `jiff` parses, plus the zone from `%Z` or from a literal such as `UTC`.
@@ -164,6 +211,7 @@ impl TimeFormat {
             pattern,
             zone,
             is_utc,
+            ..
         } = &self.form
         else {
             return Err("it is no pattern".to_owned());
@@ -197,7 +245,7 @@ fn directives(format: &str) -> impl Iterator<Item = (Range<usize>, char)> {
 
 /// Swaps day and month in a format, if both are numeric. `None` for year-month-day: nobody writes
 /// year-day-month, so `2025-13-01` is a typo.
-pub(super) fn swapped(format: &str) -> Option<String> {
+fn swapped(format: &str) -> Option<String> {
     let letters = directives(format).map(|(_, letter)| letter);
     let order =
         Vec::from_iter(letters.filter(|letter| YEARS.contains(letter) || "mde".contains(*letter)));
@@ -258,11 +306,19 @@ fn names_utc(format: &str) -> bool {
 
 fn moment(parts: &BrokenDownTime, zone: Option<Zone>) -> Result<Moment, jiff::Error> {
     let instant = match (parts.iana_time_zone(), parts.offset(), parts.timestamp()) {
-        (None, None, None) => return Moment::new(parts.to_datetime()?, zone),
+        (None, None, None) => return Moment::new(civil(parts)?, zone),
         (None, ..) => parts.to_timestamp()?,
         (Some(_), ..) => parts.to_zoned_datetime()?.timestamp(),
     };
     Ok(Moment::at(instant))
+}
+
+/// The local time in `parts`. A month alone means its first day.
+fn civil(parts: &BrokenDownTime) -> Result<DateTime, jiff::Error> {
+    match (parts.year(), parts.month(), parts.day(), parts.hour()) {
+        (Some(year), Some(month), None, None) => Date::new(year, month, 1).map(DateTime::from),
+        _ => parts.to_datetime(),
+    }
 }
 
 /// The message of an error, truncated and sanitized because it may quote the file.

@@ -1,14 +1,17 @@
 //! Converts the time of a row to Unix milliseconds.
 //!
-//! Invariant: neither a zone nor the order of day and month is guessed, and no row defaults to the
-//! current time. The system clock only determines which times the service would reject.
+//! Invariant: a zone is never guessed, and no row defaults to the current time. The system clock
+//! only determines which times the service would reject.
 
+mod candidates;
 mod counted;
 mod format;
 mod moment;
+mod range;
 mod spelled;
-mod suggest;
 mod zone;
+
+use std::borrow::Cow;
 
 use headcount_calendar::{
     Numbers, TimeError, event_quarter, looks_like_ticks, parse_instant, parse_instant_ms,
@@ -16,13 +19,14 @@ use headcount_calendar::{
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+pub(crate) use self::candidates::fitting;
 pub(crate) use self::counted::Epoch;
 pub use self::format::TimeFormat;
+pub(crate) use self::moment::Moment;
 pub use self::moment::TimeFault;
 use self::moment::in_zone;
-pub(crate) use self::moment::{Moment, as_flags};
-use self::suggest::is_common;
-pub(crate) use self::suggest::{Candidate, fitting, simplest};
+pub(crate) use self::range::Range;
+pub use self::range::TimeSuffix;
 use crate::Warning;
 
 /// How to read the times of rows.
@@ -34,6 +38,8 @@ pub struct TimeOptions {
     pub zone: Option<TimeZone>,
     /// The format of textual times, in place of RFC 3339 and Unix numbers.
     pub format: Option<TimeFormat>,
+    /// What `-05:00` means after a time of day.
+    pub suffix: Option<TimeSuffix>,
 }
 
 /// Unix milliseconds with an optional warning, or why the time is invalid.
@@ -41,10 +47,10 @@ pub(crate) type Dated = Result<(i64, Option<Warning>), TimeFault>;
 
 /// Parses the times of one file.
 pub(crate) struct Times<'a> {
-    zone: Option<&'a TimeZone>,
-    format: Option<TimeFormat>,
-    /// `format` with day and month swapped.
-    swapped: Option<TimeFormat>,
+    pub zone: Option<&'a TimeZone>,
+    /// From the flags, or from the survey of the column.
+    pub format: Option<TimeFormat>,
+    pub suffix: Option<TimeSuffix>,
     /// Whether a time needed the zone.
     has_local: bool,
     /// The clock when it was last read, in Unix seconds.
@@ -61,7 +67,10 @@ impl<'a> Times<'a> {
         Self {
             zone: options.zone.as_ref(),
             format: options.format.clone().map(|format| format.fine_if(is_fine)),
-            swapped: options.format.as_ref().and_then(TimeFormat::swapped),
+            suffix: match &options.format {
+                Some(format) if format.has_suffix() => Some(TimeSuffix::Offset),
+                _ => options.suffix,
+            },
             has_local: false,
             now: Timestamp::now().as_second(),
             has_text: false,
@@ -72,13 +81,6 @@ impl<'a> Times<'a> {
     /// Whether a row had a valid time.
     pub(crate) fn has_any(&self) -> bool {
         self.has_text || self.has_stored
-    }
-
-    /// Whether the other rows probably need the same missing flag as `text`, the file's first time.
-    /// A rare format may be a stray row. `text` is empty for a typed date.
-    pub(crate) fn speaks_for_all(&self, text: &str) -> bool {
-        let is_iso = matches!(standard(text), Ok(Moment::Local(_)));
-        text.is_empty() || self.format.is_some() || is_iso || is_common(text)
     }
 
     /// Whether a sheet has both typed dates and text that needs a format. That happens when a
@@ -100,48 +102,34 @@ impl<'a> Times<'a> {
         name.filter(|name| !["UTC", "Etc/UTC"].contains(name))
     }
 
-    /// Whether a text would have a valid date if day and month were swapped in the format.
+    /// The part of a cell that has the row's time.
+    pub(crate) fn start_of<'t>(&self, text: &'t str) -> Cow<'t, str> {
+        let range = (self.suffix == Some(TimeSuffix::Range)).then(|| Range::find(text));
+        (range.flatten()).map_or(text.into(), |range| range.start_text().into())
+    }
+
+    /// Whether a text has a date in the format only if day and month are swapped.
     pub(crate) fn fits_swapped(&self, text: &str) -> bool {
-        let is_valid = |format: &Option<TimeFormat>| {
-            let read = format.as_ref().and_then(|format| format.read(text).ok());
-            read.is_some_and(|moment| event_quarter(moment.roughly(), self.now).is_ok())
-        };
-        let has_date = |format: &Option<TimeFormat>| {
-            format.as_ref().is_some_and(|format| format.has_date(text))
-        };
-        is_valid(&self.swapped) && !is_valid(&self.format)
-            || has_date(&self.swapped) && !has_date(&self.format)
+        self.format.as_ref().is_some_and(|format| {
+            !format.has_date(text) && format.swapped().is_some_and(|other| other.has_date(text))
+        })
     }
 
     pub(crate) fn of_text(&mut self, text: &str) -> Dated {
+        let text = &*self.start_of(text);
         let dated = match &self.format {
             Some(format) => format.read(text).and_then(|moment| self.resolve(moment)),
             None if is_rounded(text) => Err(TimeFault::Rounded),
+            None if looks_like_ticks(text, self.now) => Err(TimeFault::Ticks),
             None => match without_format(text).and_then(|moment| self.resolve(moment)) {
-                Ok((ms, None)) if looks_like_ticks(text, self.now) => {
-                    Ok((ms, Some(Warning::Ticks)))
+                Err(TimeFault::Form | TimeFault::Early) if is_serial(text, self.now) => {
+                    Err(TimeFault::Serial)
                 }
-                dated => dated.map_err(|fault| self.with_formats(fault, text)),
+                dated => dated,
             },
         };
         self.has_text |= dated.is_ok();
         dated
-    }
-
-    /// Suggests the formats that fit `text`, if any. `20250501` is also a Unix time, but too early.
-    fn with_formats(&self, fault: TimeFault, text: &str) -> TimeFault {
-        let is_number = text
-            .bytes()
-            .all(|byte| byte.is_ascii_digit() || byte == b'.');
-        // After a valid time without a format, no single format would fit all rows.
-        if self.has_text || fault != TimeFault::Form && !is_number {
-            return fault;
-        }
-        match simplest(&fitting(text)) {
-            _ if is_serial(text, self.now) => TimeFault::Serial,
-            formats if formats.is_empty() => fault,
-            formats => TimeFault::NeedsFormat(formats),
-        }
     }
 
     pub(crate) fn of_stored(&mut self, moment: Moment) -> Dated {
@@ -175,6 +163,7 @@ impl<'a> Times<'a> {
 pub(crate) fn without_format(text: &str) -> Result<Moment, TimeFault> {
     match standard(text) {
         Err(TimeFault::Form) => spelled::read(text),
+        Err(TimeFault::Impossible) if text.contains("24:00") => spelled::read(text),
         read => read,
     }
 }

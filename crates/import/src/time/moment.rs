@@ -36,7 +36,7 @@ impl Moment {
         Ok(Self::at(instant?))
     }
 
-    pub(super) fn at(instant: Timestamp) -> Self {
+    pub(crate) fn at(instant: Timestamp) -> Self {
         Self::Instant(instant.as_second(), instant.subsec_nanosecond())
     }
 
@@ -114,10 +114,10 @@ pub enum TimeFault {
          'excel'"
     )]
     Serial,
-    /// The text needs `--time-format`, and these formats fit.
-    #[error("is not guessed; name its form with {}", as_flags(.0))]
-    NeedsFormat(Vec<String>),
-    /// The text needs `--time-format`, and no common format fits.
+    /// The text fits the given format only with day and month swapped.
+    #[error("is valid only with day and month swapped; correct --time-format, or the row")]
+    Swapped,
+    /// The text has no common format, or another than the column.
     #[error(
         "is neither like 2025-05-01T12:00:00Z nor a Unix time; name its form with --time-format, \
          such as '%d.%m.%Y %H:%M'"
@@ -135,6 +135,9 @@ pub enum TimeFault {
     /// The date, the time of day or the offset does not exist.
     #[error("names a day, a time of day or an offset that does not exist")]
     Impossible,
+    /// The number is a Unix time around 1990, but also a recent time in .NET's ticks.
+    #[error("looks like .NET's ticks; use --time-format ticks, and --tz")]
+    Ticks,
     /// The time is before 1980.
     #[error("is before 1980; a number is a Unix time, and a year of two digits is %y")]
     Early,
@@ -146,16 +149,12 @@ pub enum TimeFault {
 impl TimeFault {
     /// Whether a flag is missing, which the other rows of the file may need too.
     pub(crate) fn lacks_flag(&self) -> bool {
-        matches!(
-            self,
-            Self::NoZone | Self::Abbreviated | Self::NeedsFormat(_)
-        )
+        matches!(self, Self::NoZone | Self::Abbreviated)
     }
 
     /// The message without what varies from row to row.
     pub(crate) fn kind(&self) -> String {
         match self {
-            Self::NeedsFormat(_) => "needs --time-format".to_owned(),
             Self::Misfit(_) => "does not fit --time-format".to_owned(),
             other => other.to_string(),
         }
@@ -192,12 +191,4 @@ pub(super) fn in_zone(
         Err(_) if civil.year() < 0 => Err(TimeFault::Early),
         Err(_) => Err(TimeFault::Late),
     }
-}
-
-/// Formats as alternatives on a command line.
-pub(crate) fn as_flags(formats: &[String]) -> String {
-    let flags = formats
-        .iter()
-        .map(|pattern| format!("--time-format '{pattern}'"));
-    flags.collect::<Vec<_>>().join(" or ")
 }

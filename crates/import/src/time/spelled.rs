@@ -2,7 +2,7 @@
 //! `toString` of Go, Java and JavaScript, the basic form of ISO 8601, and .NET's JSON.
 //!
 //! Invariant: only unambiguous times are parsed. The year has four digits, and the month is a word
-//! or in the place that ISO 8601 gives it.
+//! or in the place that ISO 8601 gives it. A month alone means its first day.
 
 use std::borrow::Cow;
 
@@ -10,13 +10,14 @@ use jiff::civil::{Date, Time};
 
 use super::zone::Zone;
 use super::{Moment, TimeFault};
+use crate::narrow::narrow;
 
 const MONTHS: &str =
     "january february march april may june july august september october november december";
 const WEEKDAYS: &str = "monday tuesday wednesday thursday friday saturday sunday";
 
-/// Normalizes Unicode spaces (ICU puts one before `PM`) and minus signs to ASCII, and removes
-/// directional marks.
+/// Normalizes Unicode spaces (ICU puts one before `PM`), minus signs and full-width digits to
+/// ASCII, and removes directional marks.
 pub(super) fn plain(text: &str) -> Cow<'_, str> {
     if text.is_ascii() {
         return text.into();
@@ -25,14 +26,14 @@ pub(super) fn plain(text: &str) -> Cow<'_, str> {
         '\u{200e}' | '\u{200f}' => None,
         '\u{2212}' => Some('-'),
         _ if letter.is_whitespace() && !letter.is_ascii() => Some(' '),
-        _ => Some(letter),
+        _ => Some(narrow(letter)),
     });
     letters.collect::<String>().into()
 }
 
 pub(super) fn read(text: &str) -> Result<Moment, TimeFault> {
     let text = plain(text);
-    let between = |start, end| text.strip_prefix(start)?.strip_suffix(end);
+    let between = |start, end| text.strip_circumfix(start, end);
     if let Some(inner) = between("/Date(", ")/").or(between("\\/Date(", ")\\/")) {
         // The milliseconds are in UTC, whatever offset follows.
         let digits = inner.split(['+', '-']).next().unwrap_or_default();
@@ -46,6 +47,15 @@ pub(super) fn read(text: &str) -> Result<Moment, TimeFault> {
     let extended = extended(text);
     let written = Written::read(extended.as_deref().unwrap_or(text));
     written.ok_or(TimeFault::Form)?.moment()
+}
+
+/// Reads the time of day in `rest`, which follows `date` in a cell.
+pub(super) fn read_after(date: Date, rest: &str) -> Result<Moment, TimeFault> {
+    let clock = rest.trim_start_matches([' ', ',', 'T', ':', '_', '@']);
+    if clock.len() == rest.len() || clock_at(clock) != Some(0) {
+        return Err(TimeFault::Form);
+    }
+    read(&format!("{date} {clock}"))
 }
 
 /// Adds colons to `20250501T1200Z` or LDAP's `20250501120000Z`. Digits alone are a Unix time.
@@ -69,7 +79,7 @@ fn extended(text: &str) -> Option<String> {
 }
 
 /// The digits with which a text begins, and the rest.
-fn digits(text: &str) -> (&str, &str) {
+pub(super) fn digits(text: &str) -> (&str, &str) {
     text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
 }
 
@@ -97,7 +107,7 @@ impl Written {
             None => (text, None),
         };
         let (date, clock) = text.split_at(clock_at(text).unwrap_or(text.len()));
-        written.date(date)?;
+        written.date(date, !clock.is_empty())?;
         if !clock.is_empty() {
             let rest = written.clock(clock)?;
             for word in rest.split_ascii_whitespace() {
@@ -110,7 +120,7 @@ impl Written {
         Some(written)
     }
 
-    fn date(&mut self, text: &str) -> Option<()> {
+    fn date(&mut self, text: &str, has_clock: bool) -> Option<()> {
         let text = text.trim_end();
         let before_t = text.strip_suffix(['T', 't']);
         let before_t = before_t.filter(|date| date.ends_with(|last: char| last.is_ascii_digit()));
@@ -125,9 +135,16 @@ impl Written {
                 _ => return None,
             }
         }
-        let is_iso = !text.contains(['/', '.', ':']) && text.get(4..5) == Some("-");
+        let is_year = |number: &str| number.len() == 4;
+        let is_month_alone = !has_clock && self.weekday.is_none();
         let (year, month, day) = match (self.month, &numbers[..]) {
-            (None, &[year, month, day]) if is_iso => (Some(year), Some(month), day),
+            (None, &[year, month, day]) if is_year(year) => (Some(year), Some(month), day),
+            (None, &[year, month] | &[month, year])
+                if is_month_alone && is_year(year) && text.contains(['-', '/', '.']) =>
+            {
+                (Some(year), Some(month), "1")
+            }
+            (Some(_), &[year]) if is_month_alone && is_year(year) => (Some(year), None, "1"),
             (None, &[all]) if all.len() == 8 && ["19", "20"].contains(&&all[..2]) => {
                 (Some(&all[..4]), Some(&all[4..6]), &all[6..])
             }
@@ -197,12 +214,22 @@ impl Written {
         };
         // A leap second belongs to the minute that it lengthens.
         let second = if second == 60 { 59 } else { second };
+        // ISO 8601 and meters write the end of a day as 24:00.
+        let is_day_end = self.clock == [24, 0, 0] && self.millisecond == 0;
+        let hour = if is_day_end { 0 } else { hour };
         let time = Time::new(hour, minute, second, self.millisecond * 1_000_000).ok();
         let is_on_weekday = |date: &Date| {
             let weekday = date.weekday().to_monday_one_offset();
             self.weekday.is_none_or(|written| written == weekday)
         };
         let date = Date::new(year, month, day).ok().filter(is_on_weekday);
+        let date = date.and_then(|date| {
+            if is_day_end {
+                date.tomorrow().ok()
+            } else {
+                Some(date)
+            }
+        });
         let civil = date.zip(time).map(|(date, time)| date.to_datetime(time));
         let moment = civil.and_then(|civil| Moment::new(civil, self.zone).ok());
         moment.ok_or(TimeFault::Impossible)
@@ -210,7 +237,7 @@ impl Written {
 }
 
 /// Where the hour begins: at one or two digits before a colon. Apache has a colon after the year.
-fn clock_at(text: &str) -> Option<usize> {
+pub(super) fn clock_at(text: &str) -> Option<usize> {
     text.match_indices(':').find_map(|(colon, _)| {
         let before = text[..colon].bytes().rev();
         let length = before.take_while(u8::is_ascii_digit).count();

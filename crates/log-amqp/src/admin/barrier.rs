@@ -10,7 +10,7 @@ use crate::broker::connection::publish_to_exchanges;
 use crate::identity::generation_queue;
 use crate::options::AmqpOptions;
 use headcount_log::wire;
-use headcount_model::{Batch, BatchId, Epoch, Partition};
+use headcount_replication::{Batch, BatchId, Epoch};
 use headcount_runtime::clock::now_ms;
 
 /// Publishes a barrier to all queues of a partition, and returns its id.
@@ -19,7 +19,6 @@ use headcount_runtime::clock::now_ms;
 /// If the broker does not confirm the barrier.
 pub async fn publish_barrier(options: AmqpOptions) -> Result<BatchId, OperatorError> {
     let id = BatchId {
-        partition: Partition(0),
         epoch: Epoch(u128::from_be_bytes(
             generation_queue::random_generation()?.0,
         )),
@@ -27,7 +26,7 @@ pub async fn publish_barrier(options: AmqpOptions) -> Result<BatchId, OperatorEr
     };
     let bytes = wire::encode(&Batch::new(id, now_ms(), Vec::new()));
     let (link, broker) = connect(&Arc::new(options), "barrier").await?;
-    let exchange = broker.names.items(id.partition);
+    let exchange = broker.names.items();
     let published = publish_to_exchanges(&link.connection, &[exchange], &bytes).await;
     link.close().await;
     published?;

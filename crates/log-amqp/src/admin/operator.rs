@@ -18,7 +18,7 @@ use crate::identity::cluster_probe::{self, ProbeResult};
 use crate::options::AmqpOptions;
 use crate::peers::{Nodes, Role};
 use headcount_log::wire;
-use headcount_model::{CounterName, Partition};
+use headcount_replication::CounterName;
 
 /// The error text for a broker that does not carry the cluster.
 const NOT_FOUNDED: &str = "no cluster was bootstrapped on this virtual host; check that it is the \
@@ -57,7 +57,6 @@ pub(super) async fn connect(
     purpose: &str,
 ) -> Result<(Link, Broker), OperatorError> {
     let mut dialer = Dialer::new(Arc::clone(options), purpose);
-    dialer.allow_large_frames();
     let mut imported = None;
     let mut last = OperatorError::Broker("no broker address is configured".to_owned());
     for _ in 0..options.urls.len() {
@@ -100,28 +99,17 @@ pub async fn depths(
     Ok(depths)
 }
 
+/// Callback that can veto an operation, given the announced nodes, by returning a reason.
+type WhyNot<'a> = dyn Fn(&Nodes) -> Option<String> + Sync + 'a;
+
 /// Removes a dead counter permanently: deletes its queues, which would otherwise grow, and marks
 /// its name as removed. Returns the number of messages in its queues; `None` if the broker never
 /// knew the counter.
 ///
 /// # Errors
-/// [`OperatorError::Refused`] while the counter runs, while the settings of a node name it, and
-/// while no other counter has renewed its generation.
+/// [`OperatorError::Refused`] while the counter runs, while the settings of a node name it, while
+/// no other counter has renewed its generation, and while `why_not` gives a reason.
 pub async fn remove_counter(
-    options: AmqpOptions,
-    name: &CounterName,
-) -> Result<Option<u64>, OperatorError> {
-    remove_counter_unless(options, name, &|_| None).await
-}
-
-/// Callback that can veto an operation, given the announced nodes, by returning a reason.
-type WhyNot<'a> = dyn Fn(&Nodes) -> Option<String> + Sync + 'a;
-
-/// As [`remove_counter`], unless `why_not` gives a reason against it.
-///
-/// # Errors
-/// The same as [`remove_counter`], and [`OperatorError::Refused`] with the reason from `why_not`.
-pub async fn remove_counter_unless(
     options: AmqpOptions,
     name: &CounterName,
     why_not: &WhyNot<'_>,
@@ -157,10 +145,7 @@ async fn remove(
     }
     // Check for consumers too: during a memory or disk alarm, a running counter cannot announce
     // itself.
-    for partition in options.partitioning.all() {
-        let queue = broker.names.queue(partition, name);
-        check_stopped(broker, &queue, name).await?;
-    }
+    check_stopped(broker, &broker.names.queue(name), name).await?;
     let is_known = broker.knows_counter(name).await?;
     if has_last_generation(broker, name).await? {
         return Err(OperatorError::Refused(format!(
@@ -269,20 +254,11 @@ pub async fn skip_poison(
 ) -> Result<SkipOutcome, OperatorError> {
     let options = Arc::new(options);
     let (link, mut broker) = connect(&options, "skip-poison").await?;
-    let mut outcome = Ok(SkipOutcome::NothingToSkip);
-    for partition in options.partitioning.all() {
-        match first_poison(&mut broker, partition, name).await {
-            Ok(Some(held)) => {
-                outcome = skip(held, confirm).await;
-                break;
-            }
-            Ok(None) => {}
-            Err(error) => {
-                outcome = Err(error);
-                break;
-            }
-        }
-    }
+    let outcome = match first_poison(&mut broker, name).await {
+        Ok(Some(held)) => skip(held, confirm).await,
+        Ok(None) => Ok(SkipOutcome::NothingToSkip),
+        Err(error) => Err(error),
+    };
     // Closing the connection requeues the unacknowledged deliveries.
     link.close().await;
     outcome
@@ -299,10 +275,9 @@ struct HeldPoison {
 /// Finds the first undecodable delivery among the messages that the counter may have prefetched.
 async fn first_poison(
     broker: &mut Broker,
-    partition: Partition,
     name: &CounterName,
 ) -> Result<Option<HeldPoison>, OperatorError> {
-    let queue = broker.names.queue(partition, name);
+    let queue = broker.names.queue(name);
     check_stopped(broker, &queue, name).await?;
     let held_max = broker.options.prefetch.saturating_mul(2).max(HELD_MIN);
     let tag = format!("skip-poison-{name}");
@@ -319,7 +294,7 @@ async fn first_poison(
                  counter. Nothing was skipped"
             )));
         }
-        if let Err(error) = wire::decode_of(partition, &delivery.data) {
+        if let Err(error) = wire::decode(&delivery.data) {
             let poison = Poison {
                 queue,
                 detail: error.to_string(),

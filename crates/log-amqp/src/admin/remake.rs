@@ -14,7 +14,7 @@ use super::operator::{OperatorError, connect};
 use crate::broker::{Broker, BrokerError, Marker, timed};
 use crate::identity::generation_queue;
 use crate::options::AmqpOptions;
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 
 /// How long a queue must be unavailable before it counts as beyond repair: its members may be
 /// electing a leader.
@@ -186,7 +186,7 @@ async fn remake(
     // still existed.
     broker.mark(&lost).await?;
     // The generation queue is not declared here: the counter creates it when it finds it missing.
-    broker.declare_queues(name).await?;
+    broker.declare_queue(name).await?;
     broker.unlock().await?;
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::broker::{Broker, Marker};
 use crate::discovery::presence::{LISTEN_INTERVALS, Presence};
 use crate::options::AmqpOptions;
 use crate::peers::{Announcement, Role};
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 
 /// Returns the announcements of the running counters.
 ///

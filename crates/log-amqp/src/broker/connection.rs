@@ -5,9 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{FutureExt, Stream, StreamExt};
+use futures_util::{Stream, StreamExt};
 use lapin::options::{BasicPublishOptions, ConfirmSelectOptions};
-use lapin::protocol::AMQPHardError;
 use lapin::protocol::constants::REPLY_SUCCESS;
 use lapin::types::ShortString;
 use lapin::{
@@ -39,11 +38,6 @@ const PERSISTENT: u8 = 2;
 /// The minimum `channel_max` that the broker must allow. No connection uses more channels at once,
 /// including channels that are closing.
 const CHANNELS_MIN: u16 = 16;
-
-/// The `frame_max` of a node with several partitions, in bytes: the minimum that RabbitMQ 4.1
-/// allows. lapin buffers 64 frames per connection, or 8 MiB with the broker's default, and such a
-/// node has separate connections for each partition.
-pub const SMALL_FRAME_BYTES: u32 = 8_192;
 
 /// Runs one operation on the broker within [`OPERATION_TIMEOUT`].
 pub(crate) async fn timed<T>(
@@ -175,25 +169,6 @@ impl Dialer {
         self.clear_error();
     }
 
-    /// Makes the next connections use the broker's `frame_max`. A header cannot be split, so only
-    /// such a connection can receive every message that the broker has accepted.
-    pub(crate) fn allow_large_frames(&mut self) {
-        Arc::make_mut(&mut self.options).frame_bytes_max = None;
-    }
-
-    /// Closes a connection. If it received an oversized frame, later connections allow large
-    /// frames.
-    pub(crate) async fn hang_up(&mut self, mut link: Link) {
-        while let Some(Some(event)) = link.events.next().now_or_never() {
-            if let Event::Error(error) = event
-                && BrokerError::from(error).is(AMQPHardError::FRAMEERROR)
-            {
-                self.allow_large_frames();
-            }
-        }
-        link.close().await;
-    }
-
     /// Records a failed operation and logs it, rate-limited so that an outage does not fill the
     /// log.
     pub(crate) fn note_failure(&mut self, error: &BrokerError) {
@@ -291,7 +266,6 @@ pub(crate) async fn connect(
     let mut uri = url.uri().clone();
     uri.query.connection_timeout = Some(options.connect_timeout.as_millis() as u64);
     uri.query.heartbeat = Some(options.heartbeat.as_secs().clamp(1, 600) as u16);
-    uri.query.frame_max = options.frame_bytes_max;
     let name = format!("{} {purpose}", options.prefix);
     let properties = ConnectionProperties::default().with_connection_name(name.into());
     let (limit, window) = (options.connect_timeout, Arc::<ReadWindow>::default());

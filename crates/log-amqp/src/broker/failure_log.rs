@@ -9,7 +9,7 @@ use lapin::protocol::AMQPHardError;
 use tokio::time::Instant;
 
 use super::error::BrokerError;
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 
 /// How long operations must keep failing before an operator is assumed to be needed. Longer than a
 /// broker node's restart or a leader election.

@@ -8,7 +8,7 @@
 use lapin::types::{AMQPValue, FieldTable};
 
 use crate::options::{AmqpOptions, QueueType};
-use headcount_model::{CounterName, Partition};
+use headcount_replication::CounterName;
 
 /// How often a message may be requeued before the broker drops it; effectively unlimited. The
 /// default is unlimited on RabbitMQ 3.10 but 20 on 4.x, and with -1, 3.10 drops a message at its
@@ -67,12 +67,13 @@ impl Names {
         }
     }
 
-    pub(crate) fn items(&self, partition: Partition) -> String {
-        format!("{}.items.{partition}", self.prefix)
+    /// The exchange for items. The 0 is the [sole partition](headcount_model::SolePartition).
+    pub(crate) fn items(&self) -> String {
+        format!("{}.items.0", self.prefix)
     }
 
-    pub(crate) fn queue(&self, partition: Partition, counter: &CounterName) -> String {
-        format!("{}.items.{partition}.{counter}", self.prefix)
+    pub(crate) fn queue(&self, counter: &CounterName) -> String {
+        format!("{}.items.0.{counter}", self.prefix)
     }
 
     pub(crate) fn presence(&self) -> String {
@@ -123,18 +124,15 @@ impl Names {
 }
 
 impl AmqpOptions {
-    /// The names of all queues of a counter: one for each partition, then its generation queue.
-    #[must_use]
+    /// The names of the queues of a counter: its item queue, then its generation queue.
     pub fn queues(&self, counter: &CounterName) -> Vec<String> {
         let names = Names::new(self);
-        let all = self.partitioning.all();
-        let items = all.map(|partition| names.queue(partition, counter));
-        items.chain([names.generation(counter)]).collect()
+        vec![names.queue(counter), names.generation(counter)]
     }
 }
 
 /// The arguments of an item queue: it drops nothing and has one active consumer.
-pub(super) fn queue_arguments(queue_type: QueueType) -> FieldTable {
+pub(crate) fn queue_arguments(queue_type: QueueType) -> FieldTable {
     let mut arguments = lossless_arguments(queue_type);
     arguments.insert("x-single-active-consumer".into(), AMQPValue::Boolean(true));
     arguments
@@ -176,8 +174,8 @@ mod tests {
     fn broker_names_match_the_design() {
         let names = Names::new(&AmqpOptions::new(Vec::new()));
         let c1 = CounterName::new("c1").expect("valid");
-        assert_eq!(names.items(Partition(3)), "headcount.items.3");
-        assert_eq!(names.queue(Partition(0), &c1), "headcount.items.0.c1");
+        assert_eq!(names.items(), "headcount.items.0");
+        assert_eq!(names.queue(&c1), "headcount.items.0.c1");
         assert_eq!(names.presence(), "headcount.presence");
         assert_eq!(names.generation(&c1), "headcount.generation.c1");
         for (marker, name) in [

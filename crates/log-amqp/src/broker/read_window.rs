@@ -94,7 +94,7 @@ impl ReadWindow {
     /// Subtracts the bytes that were read from the window.
     pub(crate) fn spend(&self, bytes: usize) {
         let less = |left: usize| (left != UNLIMITED).then(|| left.saturating_sub(bytes));
-        let before = self.left_bytes.fetch_update(SeqCst, SeqCst, less);
+        let before = self.left_bytes.try_update(SeqCst, SeqCst, less);
         if before.is_ok_and(|before| before <= bytes) {
             self.exhausted.notify_one();
         }

@@ -19,7 +19,7 @@ use super::error::{BrokerError, orphan_repair};
 use super::names::{Marker, Names, consumer_arguments, queue_arguments};
 use super::read_window::ReadWindow;
 use crate::options::AmqpOptions;
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 
 /// The interval at which a lock held by another connection is tried again.
 const LOCK_INTERVAL: Duration = Duration::from_millis(250);
@@ -157,20 +157,12 @@ impl Broker {
         Ok(!matches!(self.messages(&queue).await, Ok(None)))
     }
 
-    /// Ready messages in all of a counter's queues; none when one of its queues is missing.
+    /// Ready messages in a counter's item queue; none when the queue is missing.
     pub(crate) async fn depth(
         &mut self,
         counter: &CounterName,
     ) -> Result<Option<u64>, BrokerError> {
-        let mut messages = 0;
-        for partition in self.options.partitioning.all() {
-            let name = self.names.queue(partition, counter);
-            match self.messages(&name).await? {
-                Some(of_queue) => messages += of_queue,
-                None => return Ok(None),
-            }
-        }
-        Ok(Some(messages))
+        self.messages(&self.names.queue(counter)).await
     }
 
     /// The number of ready messages in a queue; none when the queue is missing.
@@ -214,14 +206,14 @@ impl Broker {
             .await
     }
 
-    /// Starts a counter's own consumer of one of its item queues.
+    /// Starts a counter's own consumer of its item queue.
     pub(crate) async fn consume_items(
         &self,
-        queue: &str,
         counter: &CounterName,
     ) -> Result<(Channel, Consumer), BrokerError> {
         let arguments = consumer_arguments(self.options.queue_type);
-        self.consume_with(queue, counter.as_str(), self.options.prefetch, arguments)
+        let queue = self.names.queue(counter);
+        self.consume_with(&queue, counter.as_str(), self.options.prefetch, arguments)
             .await
     }
 
@@ -240,57 +232,40 @@ impl Broker {
         Ok((channel, consumer))
     }
 
-    /// Whether the exchanges for items of all partitions exist.
+    /// Whether the exchange for items exists.
     pub(crate) async fn has_items(&mut self) -> Result<bool, BrokerError> {
-        for partition in self.options.partitioning.all() {
-            let exchange = self.names.items(partition);
-            if !self.has_exchange(&exchange).await? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        self.has_exchange(&self.names.items()).await
     }
 
-    /// Declares any missing item exchanges. The caller must then bind all known queues, because an
+    /// Declares the exchange for items. The caller must then bind all known queues, because an
     /// exchange without bindings still confirms messages.
     pub(crate) async fn declare_items(&mut self) -> Result<(), BrokerError> {
-        for partition in self.options.partitioning.all() {
-            let exchange = self.names.items(partition);
-            self.declare_with(&exchange, FieldTable::default()).await?;
-        }
-        Ok(())
+        self.declare_with(&self.names.items(), FieldTable::default())
+            .await
     }
 
-    /// Declares and binds the counter's queues; existing ones stay. Call this only after the loss
-    /// of a missing queue is recorded, or when nothing was ever published.
-    pub(crate) async fn declare_queues(
-        &mut self,
-        counter: &CounterName,
-    ) -> Result<(), BrokerError> {
-        for partition in self.options.partitioning.all() {
-            let queue = self.names.queue(partition, counter);
-            let arguments = queue_arguments(self.options.queue_type);
-            let options = QueueDeclareOptions::durable();
-            self.declare(&queue, options, arguments).await?;
-        }
-        self.bind_queues(counter).await
+    /// Declares and binds the counter's queue, unless it exists. Call this only after the loss of a
+    /// missing queue is recorded, or when nothing was ever published.
+    pub(crate) async fn declare_queue(&mut self, counter: &CounterName) -> Result<(), BrokerError> {
+        let queue = self.names.queue(counter);
+        let arguments = queue_arguments(self.options.queue_type);
+        let options = QueueDeclareOptions::durable();
+        self.declare(&queue, options, arguments).await?;
+        self.bind_queue(counter).await
     }
 
-    /// Binds the counter's queues without creating them. The error reports what is
+    /// Binds the counter's queue without creating it. The error reports what is
     /// [missing](BrokerError::missing).
-    pub(crate) async fn bind_queues(&mut self, counter: &CounterName) -> Result<(), BrokerError> {
-        for partition in self.options.partitioning.all() {
-            let channel = self.channel().await?;
-            let bound = channel.queue_bind(
-                self.names.queue(partition, counter).into(),
-                self.names.items(partition).into(),
-                ShortString::default(),
-                QueueBindOptions::default(),
-                FieldTable::default(),
-            );
-            timed(bound).await?;
-        }
-        Ok(())
+    pub(crate) async fn bind_queue(&mut self, counter: &CounterName) -> Result<(), BrokerError> {
+        let channel = self.channel().await?;
+        let bound = channel.queue_bind(
+            self.names.queue(counter).into(),
+            self.names.items().into(),
+            ShortString::default(),
+            QueueBindOptions::default(),
+            FieldTable::default(),
+        );
+        timed(bound).await
     }
 
     /// Deletes the counter's queues and their content; returns the number of item messages.
@@ -298,11 +273,7 @@ impl Broker {
         &mut self,
         counter: &CounterName,
     ) -> Result<u64, BrokerError> {
-        let mut messages = 0;
-        for partition in self.options.partitioning.all() {
-            let name = self.names.queue(partition, counter);
-            messages += self.delete_queue(&name).await?;
-        }
+        let messages = self.delete_queue(&self.names.queue(counter)).await?;
         let generation = self.names.generation(counter);
         self.delete_queue(&generation).await?;
         Ok(messages)

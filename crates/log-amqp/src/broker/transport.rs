@@ -114,6 +114,7 @@ fn tls_config(authorities: &str) -> io::Result<Arc<ClientConfig>> {
     let authorities: Result<Vec<_>, _> =
         CertificateDer::pem_slice_iter(authorities.as_bytes()).collect();
     let authorities = authorities.map_err(io::Error::other)?;
+    #[expect(deprecated, reason = "ring builds much faster than aws-lc-rs")]
     let provider = Arc::new(ring::default_provider());
     let verifier = Verifier::new_with_extra_roots(authorities, Arc::clone(&provider))
         .map_err(io::Error::other)?;

@@ -1,11 +1,10 @@
 //! The consumer side of the log, which buffers a session's deliveries for the counter's task.
 //!
-//! Invariant: an ack covers everything handed to the counter up to its tag, and nothing later. Each
-//! partition has its own channel and gets one cumulative ack. After the counter refuses a delivery,
-//! buffered deliveries from earlier sessions are dropped, and the broker redelivers them after the
-//! refused one.
+//! Invariant: an ack covers everything handed to the counter up to its tag, and nothing later.
+//! After the counter refuses a delivery, buffered deliveries from earlier sessions are dropped, and
+//! the broker redelivers them after the refused one.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ use super::session::{self, ConsumerSession, ConsumerStatus};
 use crate::options::AmqpOptions;
 use crate::peers::Nodes;
 use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag, StoreStatus};
-use headcount_model::{Batch, CounterName, Partition};
+use headcount_replication::{Batch, CounterName};
 use headcount_runtime::supervisor::{Ended, Task};
 
 /// Maximum batches in one delivery; they share a commit.
@@ -31,11 +30,8 @@ const OUTBOX_ITEMS_MAX: usize = 256;
 
 /// The action to take when the counter acknowledges a delivery.
 enum PendingAck {
-    /// Acknowledge to the broker the last batch of each partition.
-    Batches {
-        last: BTreeMap<Partition, Acker>,
-        count: usize,
-    },
+    /// Acknowledge to the broker the last batch, and with it all earlier ones.
+    Batches { last: Option<Acker>, count: usize },
     /// Notify the session that the counter's store has committed the event.
     Event(oneshot::Sender<()>),
 }
@@ -62,7 +58,6 @@ impl AmqpDeliveries {
     /// `store_status` returns the current status of the counter's store, and `nodes` provides the
     /// announcements. The counter must announce itself too, because an empty counter waits for its
     /// own announcement before it checks its peers.
-    #[must_use]
     pub fn start(
         options: AmqpOptions,
         name: CounterName,
@@ -103,7 +98,6 @@ impl AmqpDeliveries {
     }
 
     /// Subscribes to the consumer's status.
-    #[must_use]
     pub fn status(&self) -> watch::Receiver<ConsumerStatus> {
         self.status.clone()
     }
@@ -142,8 +136,8 @@ impl AmqpDeliveries {
         Some(Ok(Delivery { tag, delivered }))
     }
 
-    fn take_batches(&mut self) -> (Vec<Arc<Batch>>, BTreeMap<Partition, Acker>) {
-        let (mut batches, mut ackers) = (Vec::new(), BTreeMap::new());
+    fn take_batches(&mut self) -> (Vec<Arc<Batch>>, Option<Acker>) {
+        let (mut batches, mut last) = (Vec::new(), None);
         let mut bytes_taken = 0;
         while let Some(SessionItem::Batch { bytes, .. }) = self.waiting.front() {
             if !fits(batches.len(), bytes_taken, *bytes) {
@@ -151,11 +145,11 @@ impl AmqpDeliveries {
             }
             bytes_taken += bytes;
             if let Some(SessionItem::Batch { batch, acker, .. }) = self.waiting.pop_front() {
-                ackers.insert(batch.id().partition, acker);
+                last = Some(acker);
                 batches.push(batch);
             }
         }
-        (batches, ackers)
+        (batches, last)
     }
 }
 
@@ -195,16 +189,16 @@ impl Deliveries for AmqpDeliveries {
     async fn acknowledge(&mut self, up_to: DeliveryTag) {
         let covered = self.pending.partition_point(|(tag, _)| *tag <= up_to);
         // An acknowledgement to the broker covers all earlier deliveries of the same channel.
-        let mut last = BTreeMap::new();
+        let mut last = None;
         for (_, pending) in self.pending.drain(..covered) {
             match pending {
-                PendingAck::Batches { last: ackers, .. } => last.extend(ackers),
+                PendingAck::Batches { last: acker, .. } => last = acker.or(last),
                 PendingAck::Event(remembered) => {
                     let _ = remembered.send(());
                 }
             }
         }
-        for acker in last.into_values() {
+        if let Some(acker) = last {
             let _ = self.acks.send(acker);
         }
     }

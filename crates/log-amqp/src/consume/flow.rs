@@ -10,7 +10,7 @@ use lapin::Acker;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use headcount_log::{Delivered, DeliveryError};
-use headcount_model::Batch;
+use headcount_replication::Batch;
 
 /// Maximum MiB of batches buffered for the counter's task: enough for two commits. More would not
 /// raise throughput, and a backlog on the broker costs the counter nothing.

@@ -17,7 +17,7 @@ use crate::identity::cluster_probe;
 use crate::identity::generation::{Author, GenerationMessage};
 use crate::identity::generation_queue::{NO_QUEUE, inspect, keep_only, publish, random_generation};
 use headcount_log::{Delivered, StoreStatus};
-use headcount_model::{CounterName, Generation, KeptGeneration};
+use headcount_replication::{CounterName, Generation, KeptGeneration};
 use headcount_runtime::timers::TIMERS;
 
 /// The pause after a failed renewal.
@@ -158,7 +158,10 @@ impl Renewals {
             generation,
             is_placed: true,
         };
-        let found = inspect(&mut self.broker, &self.counter, Some(placed)).await?;
+        let (found, sentinels) = inspect(&mut self.broker, &self.counter, Some(placed)).await?;
+        for id in sentinels {
+            (self.broker.options.expected).note(id.epoch, id.sequence - 1);
+        }
         if !found.own {
             let why = "a broker node confirmed a message that another node does not have";
             return Err(BrokerError::undone(why).into());
@@ -169,18 +172,16 @@ impl Renewals {
         Ok(keep_only(&mut self.broker, &self.counter, generation).await?)
     }
 
-    /// Fails if the counter's queues have another consumer. A second process with the same counter
+    /// Fails if the counter's queue has another consumer. A second process with the same counter
     /// name has its own generation, and replacing that generation would make its store look like an
     /// old copy. The error clears when the other consumer disconnects; it may just be left over
     /// from an earlier incarnation.
     async fn check_alone(&mut self) -> Result<(), RenewalError> {
-        for partition in self.broker.options.partitioning.all() {
-            let queue = self.broker.names.queue(partition, &self.counter);
-            if self.broker.consumers(&queue).await? > self.consumers_own {
-                let why = "another process, or an earlier incarnation, still consumes the queue of \
-                           the counter";
-                return Err(BrokerError::undone(why).into());
-            }
+        let queue = self.broker.names.queue(&self.counter);
+        if self.broker.consumers(&queue).await? > self.consumers_own {
+            let why = "another process, or an earlier incarnation, still consumes the queue of \
+                       the counter";
+            return Err(BrokerError::undone(why).into());
         }
         Ok(())
     }
@@ -217,6 +218,6 @@ impl Renewals {
             return Err(BrokerError::undone(why).into());
         }
         self.link = Some(link);
-        published?.then_some(()).ok_or(RenewalError::NoQueue)
+        published?.ok_or(RenewalError::NoQueue)
     }
 }

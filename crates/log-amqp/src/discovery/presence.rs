@@ -1,9 +1,7 @@
 //! Presence: every node announces itself, and receives the announcements of all others.
 //!
-//! Invariant: the latest announcements are kept during a broker outage, and no count depends on
-//! them.
+//! Invariant: the latest announcements are kept during a broker outage.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -61,7 +59,6 @@ pub(crate) struct SpendClaim {
 impl Presence {
     /// Starts announcing this node under the unique name `node`, calling `announce` to build each
     /// announcement. Must be called on a Tokio runtime, which runs the background tasks.
-    #[must_use]
     pub fn start(
         options: AmqpOptions,
         node: String,
@@ -134,20 +131,17 @@ impl Presence {
     }
 
     /// When the current, uninterrupted subscription began; `None` while unsubscribed.
-    #[must_use]
     pub fn listening_since(&self) -> watch::Receiver<Option<Instant>> {
         self.listening.clone()
     }
 
     /// The nodes of this cluster that announced themselves, including this one.
-    #[must_use]
     pub fn nodes(&self) -> watch::Receiver<Arc<Nodes>> {
         self.nodes.clone()
     }
 
     /// The nodes of all clusters that announced themselves, for
     /// [`ConflictDetector`](crate::peers::ConflictDetector) only.
-    #[must_use]
     pub fn everybody(&self) -> watch::Receiver<Arc<Nodes>> {
         self.everybody.clone()
     }
@@ -179,7 +173,7 @@ struct Announcer {
     connection: watch::Sender<Weak<Connection>>,
 }
 
-async fn announce_always(options: Arc<AmqpOptions>, mut announcer: Announcer) -> Infallible {
+async fn announce_always(options: Arc<AmqpOptions>, mut announcer: Announcer) -> ! {
     let mut dialer = Dialer::new(Arc::clone(&options), "announcing");
     loop {
         let link = dialer.dial().await;
@@ -284,7 +278,7 @@ async fn listen(
     options: Arc<AmqpOptions>,
     mut recorder: Recorder,
     ready: watch::Sender<Option<Instant>>,
-) -> Infallible {
+) -> ! {
     let mut dialer = Dialer::new(Arc::clone(&options), "listening");
     loop {
         let link = dialer.dial().await;
@@ -320,7 +314,7 @@ async fn listen(
             }
             Err(error) => dialer.note_failure(&error),
         }
-        dialer.hang_up(link).await;
+        link.close().await;
     }
 }
 

@@ -12,7 +12,6 @@
 //! {"version": 1, "partitions": 16, "replicas": 2, "placement": "balanced", "counters": "c1,+c2"}
 //! ```
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +29,8 @@ use crate::broker::{Broker, BrokerError, Dialer, Marker, Names};
 use crate::identity::cluster_probe::{self, OnSilence};
 use crate::identity::layout;
 use crate::options::AmqpOptions;
-use headcount_model::{CounterHistory, Division, FirstPlacement, Partitioning};
+use headcount_model::Partitioning;
+use headcount_replication::{CounterHistory, Division, FirstPlacement};
 use headcount_runtime::supervisor::Ended;
 
 const VERSION: u8 = 1;
@@ -90,7 +90,6 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Division> {
 
 /// Encodes a division for a counter's file: one line with the announcement, and one line with the
 /// announcement's CRC-32 as 8 hex digits.
-#[must_use]
 pub fn division_to_keep(division: &Division) -> Vec<u8> {
     with_checksum(&encode(division))
 }
@@ -101,7 +100,6 @@ fn with_checksum(json: &[u8]) -> Vec<u8> {
 }
 
 /// Decodes the output of [`division_to_keep`]; `None` if it is corrupt or has a later version.
-#[must_use]
 pub fn kept_division(bytes: &[u8]) -> Option<Division> {
     let json = bytes.split(|byte| *byte == b'\n').next()?;
     decode(json).filter(|_| with_checksum(json) == bytes)
@@ -121,7 +119,7 @@ fn for_divisions(broker: &Broker, prefix: &str) -> Broker {
 
 /// Keeps announcing the division in `options`. Pass the first partition's options, and update them
 /// when the membership changes.
-pub async fn announce_division(mut options: watch::Receiver<Arc<AmqpOptions>>) -> Infallible {
+pub async fn announce_division(mut options: watch::Receiver<Arc<AmqpOptions>>) -> ! {
     let mut dialer = Dialer::new(Arc::clone(&options.borrow()), "announcing the division");
     loop {
         let link = dialer.dial().await;
@@ -184,7 +182,7 @@ pub async fn hear_divisions(options: AmqpOptions, heard: mpsc::Sender<Heard>) ->
         if let Err(error) = listened {
             dialer.note_failure(&error);
         }
-        dialer.hang_up(link).await;
+        link.close().await;
     }
     dialer.clear_error();
     Ended::Done

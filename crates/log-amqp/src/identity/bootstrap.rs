@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::sealing::{self, Sealing};
 use super::{cluster_probe, formats, generation_queue, layout};
 use crate::broker::{Broker, BrokerError, Marker};
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 
 /// The pause before the next check if a queue disappeared after the last one: RabbitMQ may still be
 /// deleting it.
@@ -132,7 +132,7 @@ async fn create_locked(
         return Ok(false);
     }
     match what {
-        Creation::Items => broker.declare_queues(counter).await?,
+        Creation::Items => broker.declare_queue(counter).await?,
         Creation::Generation => broker.declare_generation(counter).await?,
     }
     Ok(true)
@@ -198,7 +198,7 @@ async fn bootstrap_counter(broker: &mut Broker, counter: &CounterName) -> Result
     if has_started && broker.depth(counter).await?.is_none() {
         broker.mark(&Marker::Lost(counter.clone())).await?;
     }
-    broker.declare_queues(counter).await?;
+    broker.declare_queue(counter).await?;
     if !has_started {
         broker.mark(&Marker::Founding(counter.clone())).await?;
     }
@@ -231,7 +231,7 @@ async fn carry_out(
         Declaration::Repair { existing, lost } => {
             broker.declare_items().await?;
             for counter in &existing {
-                broker.bind_queues(counter).await?;
+                broker.bind_queue(counter).await?;
             }
             for counter in &lost {
                 tracing::error!(
@@ -239,7 +239,7 @@ async fn carry_out(
                     "counter's queue is missing; declaring it again and marking the loss"
                 );
                 broker.mark(&Marker::Lost(counter.clone())).await?;
-                broker.declare_queues(counter).await?;
+                broker.declare_queue(counter).await?;
             }
         }
         Declaration::Refuse(why) => return Ok(Err(why)),

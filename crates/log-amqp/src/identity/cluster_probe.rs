@@ -17,7 +17,7 @@ use super::generation_queue;
 use crate::broker::connection::connect;
 use crate::broker::{Broker, BrokerError, Marker};
 use crate::options::{AmqpOptions, AmqpUrl};
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 
 /// How long a counter waits before it checks again whether the cluster is bootstrapped.
 const FOUNDED_INTERVAL: Duration = Duration::from_millis(500);

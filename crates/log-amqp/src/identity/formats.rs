@@ -14,7 +14,7 @@ use crate::peers::announcement::{HEARD_ALL_AFTER, coordinators_alive};
 use crate::peers::{Announcement, Nodes, Role};
 use headcount_log::Agreement;
 use headcount_log::wire::{VERSION_EVENTS, VERSION_READ_MAX};
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 
 /// How often a coordinator checks whether another coordinator has declared the marker. Each miss
 /// costs a channel and a line in the broker's log.

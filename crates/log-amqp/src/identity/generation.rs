@@ -17,7 +17,7 @@
 //! | generation | 16 |
 //! | CRC-32 (IEEE) of the preceding bytes | 4 |
 
-use headcount_model::{GENERATION_BYTES, Generation, KeptGeneration};
+use headcount_replication::{GENERATION_BYTES, Generation, KeptGeneration};
 
 const MAGIC: [u8; 3] = *b"HCG";
 const VERSION: u8 = 1;

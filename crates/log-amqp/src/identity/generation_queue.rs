@@ -21,12 +21,13 @@ use lapin::{Channel, Confirmation, Consumer};
 use tokio::time::Instant;
 
 use super::generation::{Author, GenerationMessage, QueueContent};
+use super::sentinels;
 use crate::broker::names::lossless_arguments;
 use crate::broker::{
     Broker, BrokerError, Dialer, Link, LinkEvent, Missing, connection, timed, timed_on,
 };
 use crate::options::AmqpOptions;
-use headcount_model::{CounterName, Generation, KeptGeneration};
+use headcount_replication::{BatchId, CounterName, Generation, KeptGeneration};
 
 /// How many reads must show a mismatch before it is reported. The broker takes a moment to requeue
 /// the messages of a closed connection.
@@ -37,7 +38,8 @@ const HEARTBEATS_MISSED_MAX: u32 = 4;
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// The broker deletes the queue that signals inspections once it has been unused for this long.
 const INSPECTIONS_UNUSED_MS: i64 = 3_600_000;
-/// Maximum messages to read. The queue holds more only if somebody adds them by hand.
+/// Maximum messages to read. Between two renewals, each coordinator adds some dozen sentinels at
+/// most.
 const MESSAGES_MAX: usize = 1_000;
 /// The error text for a message that the broker returned as unroutable.
 pub(crate) const NO_QUEUE: &str = "the generation queue does not exist";
@@ -56,7 +58,7 @@ impl Broker {
 }
 
 /// Reads the counter's generation queue and compares its messages with the store's generation
-/// `kept`. The messages stay in the queue.
+/// `kept`. Also returns the queue's sentinels. The messages stay in the queue.
 ///
 /// A mismatch proves nothing while another process inspects the queue, because that process may
 /// hold the messages. If it hangs, the broker closes its connection and requeues them.
@@ -64,7 +66,7 @@ pub(crate) async fn inspect(
     broker: &mut Broker,
     counter: &CounterName,
     kept: Option<KeptGeneration>,
-) -> Result<QueueContent, BrokerError> {
+) -> Result<(QueueContent, Vec<BatchId>), BrokerError> {
     let (mut checks, begun) = (0, Instant::now());
     let held_max = broker.options.heartbeat * HEARTBEATS_MISSED_MAX;
     loop {
@@ -72,12 +74,16 @@ pub(crate) async fn inspect(
         let taken = take(broker, counter).await?;
         let messages = taken.as_ref().map(TakenMessages::messages);
         let found = QueueContent::of(messages.as_deref(), kept);
+        let sentinels = taken
+            .as_ref()
+            .map(TakenMessages::sentinels)
+            .unwrap_or_default();
         if let Some(taken) = taken {
             taken.requeue().await?;
         }
         unlock(broker, counter).await?;
         if found.mismatch(kept).is_none() || begun.elapsed() >= held_max {
-            return Ok(found);
+            return Ok((found, sentinels));
         }
         match broker.consumers(&broker.names.inspections(counter)).await {
             Ok(0) => checks += 1,
@@ -87,7 +93,7 @@ pub(crate) async fn inspect(
             Err(error) => return Err(error),
         }
         if checks == CHECKS {
-            return Ok(found);
+            return Ok((found, sentinels));
         }
         tokio::time::sleep(CHECK_PAUSE).await;
     }
@@ -147,9 +153,7 @@ pub(super) async fn publish_bootstrap(
         }
     }
     link.close().await;
-    published?
-        .then_some(())
-        .ok_or_else(|| BrokerError::undone(NO_QUEUE))
+    published?.ok_or_else(|| BrokerError::undone(NO_QUEUE))
 }
 
 /// Publishes a message and waits until the queue has confirmed it; false if there is no queue.
@@ -196,7 +200,8 @@ async fn ended_or_blocked(link: &mut Link) -> &'static str {
     }
 }
 
-/// Removes all messages from the counter's generation queue, except messages with `generation`.
+/// Removes all messages from the counter's generation queue, except messages with `generation` and
+/// the last open sentinel of each epoch.
 pub(crate) async fn keep_only(
     broker: &mut Broker,
     counter: &CounterName,
@@ -204,9 +209,15 @@ pub(crate) async fn keep_only(
 ) -> Result<(), BrokerError> {
     lock(broker, counter).await?;
     if let Some(taken) = take(broker, counter).await? {
-        for (message, taken) in taken.messages().iter().zip(&taken.taken) {
-            if message.is_none_or(|message| message.generation != generation) {
-                timed(taken.acker.ack(BasicAckOptions::default())).await?;
+        let open = sentinels::open(&taken.sentinels(), &broker.options.expected);
+        for message in &taken.taken {
+            let is_kept = match sentinels::decode(&message.data) {
+                Some(id) => open.iter().any(|[_, last]| *last == id),
+                None => GenerationMessage::decode(&message.data)
+                    .is_some_and(|own| own.generation == generation),
+            };
+            if !is_kept {
+                timed(message.acker.ack(BasicAckOptions::default())).await?;
             }
         }
         taken.requeue().await?;
@@ -253,12 +264,19 @@ async fn take(
 }
 
 impl TakenMessages {
+    /// The messages other than sentinels.
     fn messages(&self) -> Vec<Option<GenerationMessage>> {
-        let messages = self
-            .taken
-            .iter()
-            .map(|delivery| GenerationMessage::decode(&delivery.data));
-        messages.collect()
+        let all = self.taken.iter().map(|delivery| &delivery.data);
+        let others = all.filter(|message| sentinels::decode(message).is_none());
+        others
+            .map(|message| GenerationMessage::decode(message))
+            .collect()
+    }
+
+    fn sentinels(&self) -> Vec<BatchId> {
+        let all = self.taken.iter();
+        all.filter_map(|delivery| sentinels::decode(&delivery.data))
+            .collect()
     }
 
     /// Returns all unacknowledged messages to the queue.

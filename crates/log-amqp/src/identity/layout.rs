@@ -18,7 +18,8 @@ use lapin::types::{AMQPValue, FieldTable};
 
 use crate::broker::{Broker, BrokerError, Marker, Names};
 use crate::options::Layout;
-use headcount_model::{FirstPlacement, ItemHash, Partition};
+use headcount_model::ItemHash;
+use headcount_replication::FirstPlacement;
 
 const LAYOUT_REQUIRED: &str = "\
     this cluster has several partitions: set --partitions, --replicas and --counters as on its \
@@ -65,7 +66,7 @@ impl Layout {
     /// The name of the exchange that stores the layout after the first `changes`.
     fn exchange(&self, changes: usize) -> String {
         match changes {
-            0 => Names::of_prefix(&self.prefix).items(Partition(0)),
+            0 => Names::of_prefix(&self.prefix).items(),
             _ => format!("{}.partitions.change-{changes}", self.prefix),
         }
     }

@@ -10,3 +10,4 @@ pub(crate) mod generation;
 pub(crate) mod generation_queue;
 pub(crate) mod layout;
 pub(crate) mod sealing;
+pub(crate) mod sentinels;

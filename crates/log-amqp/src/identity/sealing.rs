@@ -73,13 +73,13 @@ pub(crate) async fn inspect(broker: &mut Broker) -> Result<Sealing, BrokerError>
         let secret = broker.options.secret.as_ref();
         if secret.is_some_and(ClusterSecret::open) {
             tracing::warn!(
-                "cluster is not sealed: whoever may publish on the broker can learn its secret. \
-                 When all nodes run this release, run headcount cluster seal"
+                "cluster is not sealed: whoever may publish on the broker can pose as a node. \
+                 When all nodes have the secret, run headcount cluster seal"
             );
         }
         return Ok(Sealing::Open);
     }
-    // Seal even if the cluster uses a different secret, so that this node never reveals its own.
+    // Seal even if the cluster uses a different secret, so that this node trusts nothing unsigned.
     if let Some(secret) = &broker.options.secret {
         secret.seal();
     }

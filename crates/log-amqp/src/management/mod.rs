@@ -149,21 +149,18 @@ pub struct QueueState {
 
 impl QueueState {
     /// Returns the policy settings that let the broker drop or reorder messages.
-    #[must_use]
     pub fn harmful_settings(&self) -> Vec<String> {
         policies::harmful(&self.policy)
     }
 
     /// Returns the policy settings that do harm if this is the queue of the spend lock.
-    #[must_use]
     pub fn settings_harmful_to_spend_lock(&self) -> Vec<String> {
-        policies::harmful_to_spend_lock(&self.policy, self.kind == "quorum")
+        policies::harmful_to_spend_lock(&self.policy)
     }
 }
 
 /// The name of the spend lock's queue, if `options` belong to the first partition. A cluster has
 /// one such queue, so the other partitions need not look it up.
-#[must_use]
 pub fn spend_lock_to_watch(options: &AmqpOptions) -> Option<String> {
     let Some(layout) = &options.layout else {
         return Some(Names::new(options).spend_lock());
@@ -192,6 +189,11 @@ struct Named {
     name: String,
 }
 
+#[derive(Deserialize)]
+struct Overview {
+    rabbitmq_version: String,
+}
+
 /// A client of the management API of one broker.
 #[derive(Debug, Clone)]
 pub struct ManagementClient {
@@ -210,6 +212,7 @@ impl ManagementClient {
         authorities: Option<&str>,
     ) -> Result<Self, ManagementError> {
         // If another provider is already installed, that one serves as well.
+        #[expect(deprecated, reason = "ring builds much faster than aws-lc-rs")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let setup = |error: reqwest::Error| ManagementError::Setup(cause(&error));
         let authorities = authorities.unwrap_or_default().as_bytes();
@@ -269,16 +272,18 @@ impl ManagementClient {
                 encoded(vhost),
                 encoded(queue)
             );
-            states.push(self.get(url, &path).await?);
+            states.push(self.get::<QueueState>(url, &path).await?);
         }
+        let definitions = states.iter_mut().flatten().map(|state| &mut state.policy);
+        self.remove_unlimited(url, definitions.collect()).await;
         Ok(Look {
             nodes,
             queues: states,
         })
     }
 
-    /// Fills in the policies of queues whose state lacks them: before 4.2.5, RabbitMQ reports
-    /// policies only along with statistics. Returns `None` if a request fails.
+    /// Looks up the policies of queues whose state has none, or a harmful one. RabbitMQ reports
+    /// them with its statistics, which may be off or outdated. Returns `None` if a request fails.
     async fn add_policies(
         &self,
         url: &ManagementUrl,
@@ -286,7 +291,9 @@ impl ManagementClient {
         queues: &[String],
         states: &mut [Option<QueueState>],
     ) -> Option<()> {
-        if !states.iter().flatten().any(|state| state.policy.is_null()) {
+        let is_unsure =
+            |state: &QueueState| state.policy.is_null() || !state.harmful_settings().is_empty();
+        if !states.iter().flatten().any(is_unsure) {
             return Some(());
         }
         let vhost = encoded(vhost);
@@ -295,6 +302,9 @@ impl ManagementClient {
             let path = format!("api/{layer}/{vhost}");
             layers.push(self.get(url, &path).await.ok()??);
         }
+        let all = layers.iter_mut().flatten();
+        let definitions = all.map(|policy| &mut policy.definition).collect();
+        self.remove_unlimited(url, definitions).await;
         // Matching a pattern makes the broker list its queues, so skip it if no policy can do harm,
         // as is usual.
         if !layers.iter().flatten().any(Policy::is_suspect) {
@@ -312,11 +322,26 @@ impl ManagementClient {
             }
         }
         for (queue, state) in queues.iter().zip(states) {
-            if let Some(state) = state.as_mut().filter(|state| state.policy.is_null()) {
+            if let Some(state) = state.as_mut().filter(|state| is_unsure(state)) {
                 state.policy = policies::effective(&layers, queue, &state.kind);
             }
         }
         Some(())
+    }
+
+    /// Removes the delivery limits that limit nothing on this broker. They stay, and so count as
+    /// harmful, if its release is unknown.
+    async fn remove_unlimited(&self, url: &ManagementUrl, mut definitions: Vec<&mut Value>) {
+        definitions.retain(|definition| policies::has_negative_limit(definition));
+        if definitions.is_empty() {
+            return;
+        }
+        let path = "api/overview?columns=rabbitmq_version";
+        if let Ok(Some(Overview { rabbitmq_version })) = self.get(url, path).await {
+            for definition in definitions {
+                policies::remove_unlimited(definition, &rabbitmq_version);
+            }
+        }
     }
 
     /// Requests `path`; none if it does not exist.

@@ -6,13 +6,19 @@
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+const DELIVERY_LIMIT: &str = "delivery-limit";
+
+/// The first major release of RabbitMQ in which a negative delivery limit means no limit. 3.10
+/// drops a message at its first redelivery instead.
+const UNLIMITED_SINCE_MAJOR: u32 = 4;
+
 /// What a policy must not set for the queues of counters (docs/cluster/rabbitmq.md, "What must not
 /// be set on the broker").
 const HARMFUL: [&str; 6] = [
     "delayed-retry-max",
     "delayed-retry-min",
     "delayed-retry-type",
-    "delivery-limit",
+    DELIVERY_LIMIT,
     "expires",
     "message-ttl",
 ];
@@ -30,12 +36,32 @@ pub(super) fn harmful(definition: &Value) -> Vec<String> {
     names.filter(|name| is_harmful(name)).cloned().collect()
 }
 
+/// Whether the effect of `definition` depends on the broker's release.
+pub(super) fn has_negative_limit(definition: &Value) -> bool {
+    let limit = definition[DELIVERY_LIMIT].as_i64();
+    limit.is_some_and(i64::is_negative)
+}
+
+/// Removes a delivery limit that limits nothing on a broker of `release`, such as `4.2.5`.
+pub(super) fn remove_unlimited(definition: &mut Value, release: &str) {
+    let major = release
+        .split('.')
+        .next()
+        .and_then(|major| major.parse().ok());
+    if major >= Some(UNLIMITED_SINCE_MAJOR)
+        && has_negative_limit(definition)
+        && let Some(settings) = definition.as_object_mut()
+    {
+        settings.remove(DELIVERY_LIMIT);
+    }
+}
+
 /// The settings of `definition` that can take the spend lock from its holder. Tokens are never
-/// redelivered. Under release 0.7 the queue is not a quorum queue, and has no tokens.
-pub(super) fn harmful_to_spend_lock(definition: &Value, is_quorum: bool) -> Vec<String> {
+/// redelivered.
+pub(super) fn harmful_to_spend_lock(definition: &Value) -> Vec<String> {
     let mut names = harmful(definition);
     let drops_tokens = |name: &str| name == "message-ttl" || LIMITS.contains(&name);
-    names.retain(|name| name == "expires" || (is_quorum && drops_tokens(name)));
+    names.retain(|name| name == "expires" || drops_tokens(name));
     names
 }
 
@@ -46,7 +72,7 @@ pub(super) struct Policy {
     #[serde(rename = "apply-to")]
     apply_to: String,
     priority: i64,
-    definition: Value,
+    pub(super) definition: Value,
     /// The queues whose names match the pattern.
     #[serde(skip)]
     pub(super) matches: Vec<String>,
@@ -98,10 +124,9 @@ mod tests {
     fn only_dropped_tokens_and_expiry_harm_the_spend_lock() {
         let policy = json!({"delivery-limit": 1, "expires": 1, "max-length": 1, "message-ttl": 1});
         assert_eq!(
-            harmful_to_spend_lock(&policy, true),
+            harmful_to_spend_lock(&policy),
             ["expires", "max-length", "message-ttl"]
         );
-        assert_eq!(harmful_to_spend_lock(&policy, false), ["expires"]);
     }
 
     #[test]
@@ -112,6 +137,22 @@ mod tests {
         assert_eq!(limit("drop-head"), ["max-length"]);
         let ttl = json!({"message-ttl": 9, "overflow": "reject-publish"});
         assert_eq!(harmful(&ttl), ["message-ttl"]);
+    }
+
+    #[test]
+    fn a_negative_delivery_limit_is_harmless_from_release_4_on() {
+        for (limit, release, is_harmful) in [
+            (-1, "4.0.1", false),
+            (-1, "10.0.0", false),
+            (-1, "3.10.8", true),
+            (-1, "", true),
+            (0, "4.2.5", true),
+            (5, "4.2.5", true),
+        ] {
+            let mut policy = json!({"delivery-limit": limit});
+            remove_unlimited(&mut policy, release);
+            assert_eq!(!harmful(&policy).is_empty(), is_harmful, "{release}");
+        }
     }
 
     #[test]

@@ -32,7 +32,6 @@ pub struct AccessSource {
 
 impl AccessSource {
     /// Creates a source that calls `read` for each load.
-    #[must_use]
     pub fn new(read: impl Fn() -> Result<BrokerAccess, String> + Send + Sync + 'static) -> Self {
         Self {
             read: Some(Arc::new(read)),

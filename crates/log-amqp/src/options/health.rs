@@ -61,13 +61,11 @@ impl BrokerHealth {
     }
 
     /// Returns one current error with its purpose, preferring an error that names a queue.
-    #[must_use]
     pub fn error(&self) -> Option<String> {
         self.queue_error().or_else(|| self.first(|_| true))
     }
 
     /// Returns one current error about an unresponsive or locked queue, with its purpose.
-    #[must_use]
     pub fn queue_error(&self) -> Option<String> {
         self.first(|recorded| recorded.names_queue)
     }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use headcount_model::{CounterName, Division};
+use headcount_replication::{CounterName, Division};
 
 /// What all nodes of a cluster with several partitions must agree on.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -16,9 +16,9 @@ pub use url::{AmqpUrl, AmqpUrlError};
 
 use std::time::Duration;
 
-use crate::peers::{AcrossPartitions, Witnesses};
+use crate::peers::{AcrossPartitions, Expected, Witnesses};
 use headcount_auth::ClusterSecret;
-use headcount_model::{Origin, Partitioning};
+use headcount_replication::Origin;
 use headcount_runtime::supervisor::Supervisor;
 
 /// The type of a counter's queues.
@@ -34,7 +34,6 @@ pub enum QueueType {
 
 impl QueueType {
     /// Returns a warning if this queue type weakens durability.
-    #[must_use]
     pub fn caveat(self) -> Option<&'static str> {
         (self == Self::Classic).then_some(
             "classic queues confirm before they sync, so a power loss of the broker can lose \
@@ -44,7 +43,7 @@ impl QueueType {
 }
 
 /// How to reach the broker, and how its objects are named. All nodes of a cluster need the same
-/// `prefix`, `partitioning` and `queue_type`.
+/// `prefix` and `queue_type`.
 #[derive(Debug, Clone)]
 pub struct AmqpOptions {
     /// The broker's addresses, tried in turn.
@@ -57,14 +56,10 @@ pub struct AmqpOptions {
     pub prefix: String,
     /// The cluster's layout, if these options belong to one of several partitions.
     pub layout: Option<Layout>,
-    /// The `frame_max` that connections request, in bytes; `None` accepts the broker's value.
-    pub frame_bytes_max: Option<u32>,
     /// The id of the cluster. Announcements from other clusters are ignored, unless this is `None`.
     pub cluster_id: Option<String>,
     /// The secret of the cluster, with which its nodes sign their announcements.
     pub secret: Option<ClusterSecret>,
-    /// The number of partitions.
-    pub partitioning: Partitioning,
     /// The type of the counters' queues.
     pub queue_type: QueueType,
     /// Timeout for connecting to one host.
@@ -73,8 +68,8 @@ pub struct AmqpOptions {
     pub confirm_timeout: Duration,
     /// The interval of heartbeats on a connection, in whole seconds.
     pub heartbeat: Duration,
-    /// Maximum unacknowledged deliveries per partition. Also caps the size, in MiB, of the batches
-    /// that wait for the counter.
+    /// Maximum unacknowledged deliveries. Also caps the size, in MiB, of the batches that wait
+    /// for the counter.
     pub prefetch: u16,
     /// How often a coordinator reads the lengths of the queues.
     pub depth_interval: Duration,
@@ -82,6 +77,8 @@ pub struct AmqpOptions {
     /// added later. With several broker addresses, their generation queues show which broker nodes
     /// carry the cluster.
     pub witnesses: Witnesses,
+    /// The batches that a counter knows of, but does not hold.
+    pub expected: Expected,
     /// The interval at which a node announces itself.
     pub presence_interval: Duration,
     /// The origin of a counter's store. Its service ids change as announcements from other counters
@@ -99,7 +96,6 @@ pub struct AmqpOptions {
 
 impl AmqpOptions {
     /// The virtual host of the first address.
-    #[must_use]
     pub fn vhost(&self) -> &str {
         self.urls.first().map_or("/", AmqpUrl::vhost)
     }
@@ -121,7 +117,6 @@ impl AmqpOptions {
     }
 
     /// The default settings for a broker at `urls`.
-    #[must_use]
     pub fn new(urls: Vec<AmqpUrl>) -> Self {
         Self {
             urls,
@@ -129,10 +124,8 @@ impl AmqpOptions {
             access: AccessSource::default(),
             prefix: "headcount".to_owned(),
             layout: None,
-            frame_bytes_max: None,
             cluster_id: None,
             secret: None,
-            partitioning: Partitioning::SINGLE,
             queue_type: QueueType::Quorum,
             connect_timeout: Duration::from_secs(10),
             confirm_timeout: Duration::from_secs(10),
@@ -140,6 +133,7 @@ impl AmqpOptions {
             prefetch: 64,
             depth_interval: Duration::from_secs(1),
             witnesses: Witnesses::default(),
+            expected: Expected::default(),
             presence_interval: Duration::from_secs(1),
             origin: None,
             history_check: None,

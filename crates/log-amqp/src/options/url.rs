@@ -40,7 +40,6 @@ pub enum AmqpUrlError {
 
 impl AmqpUrl {
     /// The virtual host.
-    #[must_use]
     pub fn vhost(&self) -> &str {
         &self.0.vhost
     }

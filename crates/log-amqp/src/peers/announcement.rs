@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use headcount_log::StoreStatus;
-use headcount_model::{CounterName, Epoch, Origin, Service};
+use headcount_replication::{CounterName, Epoch, Origin, Sequence, Service};
 
 /// How long a silent node is remembered while the broker is connected.
 const SILENCE_MAX: Duration = Duration::from_secs(600);
@@ -91,13 +91,19 @@ pub struct Announcement {
     /// The epoch of a coordinator, as 32 hex digits; absent in releases without this field.
     #[serde(skip_serializing_if = "Option::is_none", with = "epoch")]
     pub epoch: Option<Epoch>,
+    /// The last confirmed batch of a coordinator, or those of coordinators that a counter lacks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub confirmed: Vec<Confirmed>,
+    /// How long a coordinator had run when it sent this, in milliseconds.
+    #[serde(skip_serializing_if = "is_default")]
+    pub uptime_ms: u64,
     /// A counter's own service claim, or the claims that a coordinator relays from all partitions.
     #[serde(skip_serializing_if = "is_default")]
     pub services: Vec<ServiceClaim>,
     /// Whether a coordinator holds the [lock](crate::SpendLock) for deciding spends.
     #[serde(skip_serializing_if = "is_default")]
     pub holds_spend_lock: bool,
-    /// The kind of spend lock that a coordinator uses; 0 for the exclusive queue of release 0.7.
+    /// The kind of spend lock that a coordinator uses; 0 for a counter.
     #[serde(skip_serializing_if = "is_default")]
     pub spend_lock_version: u8,
     /// A random number, while a coordinator is about to take the spend lock.
@@ -127,10 +133,20 @@ pub struct Announcement {
 impl Announcement {
     /// Whether the node is a counter whose restored history has not been admitted to the cluster
     /// yet.
-    #[must_use]
     pub fn is_arriving(&self) -> bool {
         self.role == Role::Counter && self.services.iter().any(|claim| claim.arriving)
     }
+}
+
+/// States that the broker has confirmed an epoch's batches up to a sequence.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Confirmed {
+    /// The epoch; absent if the text is none.
+    #[serde(with = "epoch")]
+    pub epoch: Option<Epoch>,
+    /// The sequence.
+    pub sequence: Sequence,
 }
 
 /// What a counter announces about its service.
@@ -151,7 +167,6 @@ pub struct ServiceClaim {
 
 impl ServiceClaim {
     /// Builds a store's claim. A restored store counts as admitted once it has a generation.
-    #[must_use]
     pub fn of(origin: &Origin, status: StoreStatus) -> Self {
         let identified = origin.restored.filter(|backup| backup.is_identified);
         Self {
@@ -171,7 +186,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 mod epoch {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    use headcount_model::Epoch;
+    use headcount_replication::Epoch;
 
     const HEX_DIGITS: usize = 32;
 
@@ -205,6 +220,17 @@ pub struct HeardNode {
 /// The nodes that announced themselves, by their unique names.
 pub type Nodes = BTreeMap<String, HeardNode>;
 
+/// The last batch of each epoch that `nodes` announce as confirmed. A possible replay may come from
+/// an earlier cluster with the same secret.
+pub fn confirmed(nodes: &Nodes) -> impl Iterator<Item = (Epoch, Sequence)> {
+    let met = nodes.values().filter(|node| !node.announcement.is_unmet);
+    let all = met.flat_map(|node| &node.announcement.confirmed);
+    all.filter_map(|last| {
+        last.epoch
+            .zip(Some(last.sequence).filter(|sequence| *sequence > 0))
+    })
+}
+
 /// The counters among `nodes`, sorted.
 pub(crate) fn known_counters(nodes: &Nodes) -> Vec<CounterName> {
     let counters = nodes
@@ -225,7 +251,6 @@ pub(crate) fn known_counters(nodes: &Nodes) -> Vec<CounterName> {
 /// `nodes` holds the announcements received since `listening_since`. `lost_at` is when the counter
 /// lost or first checked its queue. Earlier announcements do not refer to the current queue, and so
 /// prove nothing.
-#[must_use]
 pub fn not_reached(
     nodes: &Nodes,
     counter: &CounterName,

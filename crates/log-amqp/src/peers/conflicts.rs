@@ -33,7 +33,6 @@ pub struct ConflictDetector {
 
 impl ConflictDetector {
     /// Creates the detector for `node`, whose initial announcement is `own`.
-    #[must_use]
     pub fn new(node: String, own: Announcement) -> Self {
         Self {
             node,

@@ -4,12 +4,16 @@
 
 pub(crate) mod announcement;
 pub(crate) mod conflicts;
+mod expected;
 mod seniority;
 pub(crate) mod service;
 mod witnesses;
 
-pub use announcement::{Announcement, HeardNode, Nodes, Role, ServiceClaim, not_reached};
+pub use announcement::{
+    Announcement, Confirmed, HeardNode, Nodes, Role, ServiceClaim, confirmed, not_reached,
+};
 pub use conflicts::ConflictDetector;
+pub use expected::Expected;
 pub use seniority::{cannot_complete, may_be_bypassed};
 pub use service::{AcrossPartitions, claims};
 pub use witnesses::Witnesses;

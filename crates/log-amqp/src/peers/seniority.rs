@@ -7,17 +7,15 @@
 use tokio::time::Instant;
 
 use super::announcement::{Announcement, Nodes, coordinators_alive};
-use headcount_model::{is_senior_replica, is_younger_replica};
+use headcount_replication::{is_senior_replica, is_younger_replica};
 
 /// Returns why `replica`, although complete, may lack batches from a coordinator that missed a
 /// membership change. Returns `None` if no live coordinator reports a move.
-#[must_use]
 pub fn may_be_bypassed(nodes: &Nodes, replica: &str, now: Instant) -> Option<String> {
     coordinators_alive(nodes, now).find_map(|node| bypassed_at(&node.announcement, replica))
 }
 
 /// Why a snapshot of `peer` can't make counter `own` complete; `None` if it can.
-#[must_use]
 pub fn cannot_complete(nodes: &Nodes, own: &str, peer: &str, now: Instant) -> Option<String> {
     if !is_younger_replica(peer, own) {
         return None;

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::announcement::{Announcement, Nodes, Role, ServiceClaim};
-use headcount_model::{CounterName, Service};
+use headcount_replication::{CounterName, Service};
 
 /// How long a claim stays valid without being announced again.
 const CLAIM_AGE_MAX: Duration = Duration::from_secs(3);
@@ -86,7 +86,6 @@ impl AcrossPartitions {
     }
 
     /// Returns the claims to relay, oldest service first.
-    #[must_use]
     pub fn relayed(&self) -> Vec<ServiceClaim> {
         self.heard
             .lock()
@@ -141,7 +140,7 @@ pub(crate) fn other_backups(taken_at_ms: u64, heard: &[ServiceClaim]) -> BTreeSe
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headcount_model::ServiceId;
+    use headcount_replication::ServiceId;
 
     /// Builds the claim of a service that began at `began_at_ms`. Keywords in `words` set its
     /// flags.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::announcement::{Announcement, Role};
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 
 /// Maximum names to keep. Without a secret, anyone who can publish on the broker can invent names.
 const WITNESSES_MAX: usize = 64;
@@ -33,7 +33,7 @@ impl Witnesses {
 
     /// Adds the counters that a node announces.
     pub(crate) fn hear(&self, announcement: &Announcement) {
-        let own = Some(&announcement.name).filter(|_| announcement.role == Role::Counter);
+        let own = (announcement.role == Role::Counter).then_some(&announcement.name);
         let mut known = self.0.lock();
         let known_there = announcement.named.iter().chain(&announcement.former);
         for name in own.into_iter().chain(known_there) {

@@ -1,4 +1,4 @@
-//! The producer side of the log: a publisher per partition, and a monitor of the counters' queues.
+//! The producer side of the log: a publisher, and a monitor of the counters' queues.
 //!
 //! Invariant: an append succeeds only after every target queue has confirmed the batch.
 

@@ -5,6 +5,7 @@
 //! message that no queue received, but returns it first. A failed attempt is repeated on a new
 //! channel, so that a late confirm is not attributed to another attempt.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,11 +22,18 @@ use crate::broker::connection::{confirming_channel, publish as publish_to, wait_
 use crate::broker::failure_log::remake_advice;
 use crate::broker::{BrokerError, FailureLog, Names, Report};
 use headcount_log::{AppendError, wire};
-use headcount_model::{Batch, BatchId, CounterName, Partition};
+use headcount_replication::{Batch, BatchId, CounterName};
 use headcount_telemetry::{self as telemetry, traced};
 
 /// How long to wait for queues to be redeclared before publishing anyway.
 const DECLARATION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// From this depth on, a queue gets no barriers from coordinators. Reads would otherwise fill the
+/// queue of a counter that is down, until posts are refused.
+const BARRIER_DEPTH_MAX: u64 = 100_000;
+
+/// A counter that receives a copy, with its queue.
+type Target = (CounterName, String);
 
 /// The label for this publisher's errors in `BrokerHealth`.
 const PURPOSE: &str = "a channel for publishing";
@@ -33,19 +41,16 @@ const PURPOSE: &str = "a channel for publishing";
 /// The state of one partition's publishing task.
 pub(super) struct PartitionPublisher {
     publishing: Arc<Publishing>,
-    partition: Partition,
     channel: Option<Channel>,
     targets: watch::Receiver<BTreeSet<CounterName>>,
-    /// The counters that receive a copy, with their queues.
-    queues: Vec<(CounterName, String)>,
+    queues: Vec<Target>,
 }
 
 impl PartitionPublisher {
-    pub(crate) fn new(publishing: Arc<Publishing>, partition: Partition) -> Self {
+    pub(crate) fn new(publishing: Arc<Publishing>) -> Self {
         let targets = publishing.targets.subscribe();
         let mut publisher = Self {
             publishing,
-            partition,
             channel: None,
             targets,
             queues: Vec::new(),
@@ -59,9 +64,9 @@ impl PartitionPublisher {
     fn adopt(&mut self) {
         let targets = self.targets.borrow_and_update().clone();
         let names = Names::new(&self.publishing.options);
-        let queue = |counter: &CounterName| (counter.clone(), names.queue(self.partition, counter));
+        let queue = |counter: &CounterName| (counter.clone(), names.queue(counter));
         self.queues = targets.iter().map(queue).collect();
-        self.publishing.note_reached(self.partition, &targets);
+        self.publishing.note_reached(targets);
     }
 
     /// A channel in confirm mode, once everything is declared and a connection is open.
@@ -97,7 +102,7 @@ impl PartitionPublisher {
     }
 
     async fn open(&self) -> Result<Channel, BrokerError> {
-        // Does not fail: the sender lives as long as the publishers.
+        // Does not fail: the sender lives as long as the publisher.
         let _ = self
             .publishing
             .declared
@@ -116,15 +121,28 @@ impl PartitionPublisher {
         opened.unwrap_or(Err(BrokerError::Timeout(wait)))
     }
 
-    async fn attempt(&self, channel: &Channel, bytes: &[u8], noted: &Copies) -> Outcome {
-        if self.queues.is_empty() {
+    fn queues_for(&self, batch: &Batch) -> Cow<'_, [Target]> {
+        if !(self.publishing.is_coordinator && batch.is_barrier()) {
+            return Cow::Borrowed(&self.queues);
+        }
+        for_barrier(&self.queues, &self.publishing.status.borrow().depths)
+    }
+
+    async fn attempt(
+        &self,
+        channel: &Channel,
+        queues: &[Target],
+        bytes: &[u8],
+        noted: &Copies,
+    ) -> Outcome {
+        if queues.is_empty() {
             return Outcome::Returned;
         }
         // All copies are published concurrently: each is written to the connection at its first
         // poll, then waits for its confirm. Each confirm may carry the return of another copy, so
         // only all of them together show that none was returned.
         let mandatory = self.publishing.is_coordinator;
-        let copies = self.queues.iter().enumerate();
+        let copies = queues.iter().enumerate();
         let copies = copies.map(async |(at, (_, queue))| {
             let confirmation = publish_to(channel, queue, bytes, mandatory).await?.await?;
             noted.note(at, &confirmation);
@@ -159,6 +177,24 @@ impl PartitionPublisher {
     }
 }
 
+/// The queues that get a barrier. If all are deep, a barrier is the only way to an exact read.
+fn for_barrier<'q>(queues: &'q [Target], depths: &[(CounterName, u64)]) -> Cow<'q, [Target]> {
+    let is_deep = |(counter, _): &&Target| {
+        (depths.iter()).any(|(name, depth)| name == counter && *depth >= BARRIER_DEPTH_MAX)
+    };
+    let deep = queues.iter().filter(is_deep).count();
+    if deep == 0 || deep == queues.len() {
+        return Cow::Borrowed(queues);
+    }
+    Cow::Owned(
+        queues
+            .iter()
+            .filter(|target| !is_deep(target))
+            .cloned()
+            .collect(),
+    )
+}
+
 /// Publishes batches in order until all senders of `appends` are dropped.
 pub(super) async fn run(mut publisher: PartitionPublisher, mut appends: mpsc::Receiver<Append>) {
     let mut status = publisher.publishing.status.subscribe();
@@ -175,9 +211,8 @@ pub(super) async fn run(mut publisher: PartitionPublisher, mut appends: mpsc::Re
         let Some(Append { batch, done }) = append else {
             return;
         };
-        let (partition, epoch, sequence) =
-            (batch.id().partition, batch.id().epoch, batch.id().sequence);
-        let span = tracing::debug_span!("publish", %partition, %epoch, sequence);
+        let BatchId { epoch, sequence } = batch.id();
+        let span = tracing::debug_span!("publish",  %epoch, sequence);
         let result = tokio::select! {
             biased;
             result = traced(span, || publish(&mut publisher, &batch)) => result,
@@ -202,15 +237,14 @@ async fn publish(publisher: &mut PartitionPublisher, batch: &Batch) -> Result<()
         if publisher.targets.has_changed().unwrap_or(false) {
             publisher.adopt();
         }
-        let copies = Copies::default();
-        let outcome = publisher.attempt(&channel, &bytes, &copies).await;
+        let (copies, queues) = (Copies::default(), publisher.queues_for(batch));
+        let outcome = publisher.attempt(&channel, &queues, &bytes, &copies).await;
         let step = next_step(&outcome, publisher.publishing.is_coordinator, history);
         if step == NextStep::Durable {
-            tracing::debug!(copies = publisher.queues.len(), "batch confirmed");
+            tracing::debug!(copies = queues.len(), "batch confirmed");
             return Ok(());
         }
-        publisher.channel = None;
-        let lacking = copies.lacking(&publisher.queues);
+        let lacking = copies.lacking(&queues);
         let prefix = &publisher.publishing.options.prefix;
         log_unconfirmed(
             &mut failure_log,
@@ -220,6 +254,7 @@ async fn publish(publisher: &mut PartitionPublisher, batch: &Batch) -> Result<()
             &lacking,
             prefix,
         );
+        publisher.channel = None;
         note(&outcome, &mut history);
         match step {
             NextStep::Durable => return Ok(()),
@@ -303,12 +338,30 @@ impl Copies {
     }
 
     /// The counters whose queues have not confirmed.
-    fn lacking<'a>(&self, queues: &'a [(CounterName, String)]) -> Vec<&'a CounterName> {
+    fn lacking<'a>(&self, queues: &'a [Target]) -> Vec<&'a CounterName> {
         let confirmed = self.0.load(Ordering::Relaxed);
         let first = queues.iter().take(u64::BITS as usize).enumerate();
         first
             .filter(|(at, _)| confirmed & (1 << at) == 0)
             .map(|(_, (counter, _))| counter)
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_barrier_skips_deep_queues_unless_all_are_deep() {
+        let names = ["c1", "c2"].map(|name| CounterName::new(name).unwrap());
+        let queues = names.clone().map(|name| (name, String::new()));
+        let chosen = |depths: [u64; 2]| {
+            let depths = Vec::from_iter(names.iter().cloned().zip(depths));
+            for_barrier(&queues, &depths).into_owned()
+        };
+        assert_eq!(chosen([0, BARRIER_DEPTH_MAX - 1]), queues);
+        assert_eq!(chosen([0, BARRIER_DEPTH_MAX]), queues[..1]);
+        assert_eq!(chosen([BARRIER_DEPTH_MAX; 2]), queues);
     }
 }

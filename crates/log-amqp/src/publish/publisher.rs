@@ -1,30 +1,31 @@
 //! The producer side of the log, which publishes batches to the counters' queues.
 //!
 //! Invariant: an accepted batch is retried until every target queue has confirmed it, even if the
-//! caller stops waiting. Each partition has one batch in flight, so a returned message always
-//! belongs to that batch.
+//! caller stops waiting. One batch is in flight, so a returned message always belongs to that
+//! batch.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use lapin::Connection;
-use parking_lot::Mutex;
+use lapin::protocol::constants::REPLY_SUCCESS;
+use lapin::{Confirmation, Connection};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::partition_publisher::{self, PartitionPublisher};
 use super::queue_monitor::{self, QueueMonitor};
 use super::state::{AmqpRole, Append, LogStatus, Publishing, Rename};
-use crate::broker::{Broker, BrokerError, Dialer, Link, LinkEvent};
+use crate::broker::connection::{confirming_channel, publish};
+use crate::broker::{Broker, BrokerError, Dialer, Link, LinkEvent, Names};
 use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
 use crate::options::{AmqpOptions, Layout, NamedCounters};
-use headcount_log::{AppendError, Log};
-use headcount_model::{Batch, CounterName, NewItems, Partition};
+use headcount_log::{AppendError, Log, wire};
+use headcount_model::NewItems;
+use headcount_replication::{Batch, BatchId, CounterName};
 use headcount_runtime::supervisor::{Ended, Task};
 
-/// Maximum queued appends per partition. Each epoch has one append in flight.
+/// Maximum queued appends. Each epoch has one append in flight.
 const APPENDS_WAITING_MAX: usize = 64;
 /// Maximum queued requests to redeclare. One declaration serves all of them.
 const DECLARATIONS_WAITING_MAX: usize = 16;
@@ -33,7 +34,9 @@ const DECLARATIONS_WAITING_MAX: usize = 16;
 /// clone is dropped and all accepted batches are confirmed.
 #[derive(Clone)]
 pub struct AmqpLog {
-    partitions: Arc<BTreeMap<Partition, mpsc::Sender<Append>>>,
+    appends: mpsc::Sender<Append>,
+    options: Arc<AmqpOptions>,
+    connection: watch::Receiver<Option<Arc<Connection>>>,
     status: watch::Receiver<LogStatus>,
     renames: watch::Sender<Option<(NamedCounters, Rename)>>,
 }
@@ -41,7 +44,6 @@ pub struct AmqpLog {
 impl AmqpLog {
     /// Connects and declares in the background; appends wait for both. Must be called on a Tokio
     /// runtime, which runs the background tasks.
-    #[must_use]
     pub fn start(options: AmqpOptions, role: AmqpRole) -> Self {
         let options = Arc::new(options);
         let (connected, connection) = watch::channel(None);
@@ -50,12 +52,11 @@ impl AmqpLog {
         let publishing = Arc::new(Publishing {
             options: Arc::clone(&options),
             is_coordinator: matches!(role, AmqpRole::Coordinator { .. }),
-            connection,
+            connection: connection.clone(),
             status,
             declared: watch::channel(false).0,
             last_contact: watch::channel(tokio::time::Instant::now()).0,
             targets: watch::channel(first_targets(&role, options.layout.as_ref())).0,
-            reached: Mutex::default(),
             reconnect: Notify::new(),
             declare_again,
         });
@@ -68,25 +69,21 @@ impl AmqpLog {
         let monitor = QueueMonitor::new(Arc::clone(&publishing), role, declarations, asked);
         let monitor = supervisor.spawn(Task::QueueMonitor, async {
             queue_monitor::run(monitor).await;
-            // The publishers learn of the fatal error through `LogStatus::fatal`.
+            // The publisher learns of the fatal error through `LogStatus::fatal`.
             Ended::Done
         });
-        let background = Arc::new(AbortOnDrop([link, monitor]));
-        let mut partitions = BTreeMap::new();
-        for partition in options.partitioning.all() {
-            let (appends, receiver) = mpsc::channel(APPENDS_WAITING_MAX);
-            partitions.insert(partition, appends);
-            let publisher = PartitionPublisher::new(Arc::clone(&publishing), partition);
-            let publisher = partition_publisher::run(publisher, receiver);
-            let background = Arc::clone(&background);
-            supervisor.spawn(Task::PartitionPublisher, async {
-                publisher.await;
-                drop(background);
-                Ended::Done
-            });
-        }
+        let background = AbortOnDrop([link, monitor]);
+        let (appends, receiver) = mpsc::channel(APPENDS_WAITING_MAX);
+        let publisher = partition_publisher::run(PartitionPublisher::new(publishing), receiver);
+        supervisor.spawn(Task::PartitionPublisher, async {
+            publisher.await;
+            drop(background);
+            Ended::Done
+        });
         Self {
-            partitions: Arc::new(partitions),
+            appends,
+            options: Arc::clone(&options),
+            connection,
             status: watching,
             renames,
         }
@@ -99,8 +96,25 @@ impl AmqpLog {
         self.renames.send_replace(Some((named, when)));
     }
 
+    /// Copies a confirmed sentinel to a counter's generation queue. Returns whether the broker has
+    /// confirmed that. A counter without that queue reports a loss in any case.
+    pub async fn deposit(&self, counter: &CounterName, sentinel: BatchId) -> bool {
+        let Some(connection) = self.connection.borrow().clone() else {
+            return false;
+        };
+        let queue = Names::new(&self.options).generation(counter);
+        let bytes = wire::encode(&Batch::sentinel(sentinel));
+        let confirmed = async {
+            let channel = confirming_channel(&connection).await.ok()?;
+            let confirmation = publish(&channel, &queue, &bytes, false).await.ok()?.await;
+            channel.close(REPLY_SUCCESS, "OK".into()).await.ok()?;
+            confirmation.ok()
+        };
+        let confirmed = tokio::time::timeout(self.options.confirm_timeout, confirmed).await;
+        matches!(confirmed, Ok(Some(Confirmation::Ack(_))))
+    }
+
     /// Subscribes to the log's status.
-    #[must_use]
     pub fn status(&self) -> watch::Receiver<LogStatus> {
         self.status.clone()
     }
@@ -108,13 +122,8 @@ impl AmqpLog {
 
 impl Log for AmqpLog {
     async fn append(&self, batch: Arc<Batch>) -> Result<Option<NewItems>, AppendError> {
-        let partition = batch.id().partition;
-        let appends = self
-            .partitions
-            .get(&partition)
-            .ok_or_else(|| AppendError::Refused(format!("partition {partition} does not exist")))?;
         let (done, confirmed) = oneshot::channel();
-        let sent = appends.send(Append { batch, done }).await;
+        let sent = self.appends.send(Append { batch, done }).await;
         sent.map_err(|_| AppendError::OutcomeUnknown)?;
         confirmed.await.map_err(|_| AppendError::OutcomeUnknown)??;
         // The counters have not applied the batch yet, so the new items are unknown.
@@ -122,7 +131,7 @@ impl Log for AmqpLog {
     }
 }
 
-/// Background tasks that are aborted when the last partition publisher ends.
+/// Background tasks that are aborted when the publisher ends.
 struct AbortOnDrop([JoinHandle<()>; 2]);
 
 impl Drop for AbortOnDrop {
@@ -135,7 +144,7 @@ impl Drop for AbortOnDrop {
 async fn keep_connected(
     publishing: Arc<Publishing>,
     connected: watch::Sender<Option<Arc<Connection>>>,
-) -> Infallible {
+) -> ! {
     let mut dialer = Dialer::new(Arc::clone(&publishing.options), "publishing");
     loop {
         let mut link = dialer.dial().await;

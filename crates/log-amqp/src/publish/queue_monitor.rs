@@ -26,7 +26,7 @@ use crate::identity::{bootstrap, layout};
 use crate::options::{AmqpOptions, NamedCounters};
 use crate::peers::announcement::known_counters;
 use crate::peers::{Nodes, Role};
-use headcount_model::CounterName;
+use headcount_replication::CounterName;
 
 /// How often a coordinator with a deferred rename checks whether another coordinator has stored the
 /// change. Each miss costs a channel and a line in the broker's log.

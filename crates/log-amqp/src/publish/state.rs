@@ -1,19 +1,18 @@
 //! The shared state of the publishing tasks, and the status that they report.
 //!
-//! Invariant: a counter is reported as reached only once every partition publishes to it.
+//! Invariant: a counter is reported as reached only once every later batch is published to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use lapin::Connection;
-use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::options::{AmqpOptions, NamedCounters};
 use crate::peers::Nodes;
 use headcount_log::{Agreement, AppendError};
-use headcount_model::{Batch, CounterName, Partition};
+use headcount_replication::{Batch, CounterName};
 use headcount_runtime::timers::TIMERS;
 use headcount_telemetry as telemetry;
 
@@ -82,7 +81,7 @@ pub(super) struct Append {
     pub done: oneshot::Sender<Result<(), AppendError>>,
 }
 
-/// State that the publishers of all partitions share.
+/// State that the publisher, the monitor and the connection share.
 pub(super) struct Publishing {
     pub options: Arc<AmqpOptions>,
     pub is_coordinator: bool,
@@ -95,8 +94,6 @@ pub(super) struct Publishing {
     pub last_contact: watch::Sender<Instant>,
     /// The counters to whose queues batches are published.
     pub targets: watch::Sender<BTreeSet<CounterName>>,
-    /// The counters that each partition's batches are published to.
-    pub reached: Mutex<BTreeMap<Partition, BTreeSet<CounterName>>>,
     /// Requests another connection.
     pub reconnect: Notify,
     /// Requests a new declaration.
@@ -123,18 +120,9 @@ impl Publishing {
         set(&self.targets, |targets| targets, counters);
     }
 
-    /// Records the counters that `partition` publishes to, and reports the intersection over all
-    /// partitions as reached.
-    pub(crate) fn note_reached(&self, partition: Partition, counters: &BTreeSet<CounterName>) {
-        let mut reached = self.reached.lock();
-        reached.insert(partition, counters.clone());
-        let mut by_all = counters.clone();
-        for partition in self.options.partitioning.all() {
-            let by_partition = reached.get(&partition);
-            by_all
-                .retain(|counter| by_partition.is_some_and(|counters| counters.contains(counter)));
-        }
-        set(&self.status, |status| &mut status.reached, by_all);
+    /// Reports the counters to which every later batch is published.
+    pub(crate) fn note_reached(&self, counters: BTreeSet<CounterName>) {
+        set(&self.status, |status| &mut status.reached, counters);
     }
 
     /// Whether the last broker contact is so old that a partition may have moved to other counters

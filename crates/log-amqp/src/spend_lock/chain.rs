@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use lapin::options::{BasicGetOptions, QueueDeclareOptions, QueuePurgeOptions};
 use lapin::{Channel, Confirmation, Connection};
 use tokio::time::{Instant, timeout};
@@ -24,6 +25,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// One tenure's batons. [`Self::extend`] and [`Self::confirm`] alternate, until the first error.
 pub(super) struct Chain<'q> {
+    pub connection: &'q Connection,
     channel: Channel,
     queue: &'q str,
     /// Distinguishes the batons of different tenures.
@@ -53,12 +55,13 @@ async fn purge(channel: &Channel, queue: &str) -> lapin::Result<()> {
 
 impl<'q> Chain<'q> {
     /// Ends any other tenure, and returns a chain that was confirmed once.
-    pub(super) async fn take(connection: &Connection, queue: &'q str) -> Result<Self, Obstacle> {
+    pub(super) async fn take(connection: &'q Connection, queue: &'q str) -> Result<Self, Obstacle> {
         let id = getrandom::u64()
             .map_err(|error| BrokerError::Undone(format!("no random numbers: {error}")))?;
         let mut chain = Self {
             channel: confirming_channel(connection).await?,
             last_step_at: Instant::now(),
+            connection,
             queue,
             id,
             published: 0,
@@ -75,15 +78,36 @@ impl<'q> Chain<'q> {
     pub(super) async fn extend(&mut self) -> Result<(), Obstacle> {
         let baton = self.baton(self.published);
         self.published += 1;
+        let is_stored = self.store(self.queue, &[baton]).await?;
+        is_stored.ok_or(Obstacle::BatonRejected)
+    }
+
+    /// Publishes `messages` in one step. Returns whether `queue` has stored them all.
+    pub(super) async fn store(
+        &mut self,
+        queue: &str,
+        messages: &[Vec<u8>],
+    ) -> Result<bool, Obstacle> {
         let stored = async {
-            publish(&self.channel, self.queue, &baton, true)
-                .await?
-                .await
+            let mut confirms = Vec::new();
+            for message in messages {
+                confirms.push(publish(&self.channel, queue, message, true).await?);
+            }
+            try_join_all(confirms).await
         };
-        match step(&mut self.last_step_at, self.queue, stored).await? {
-            Confirmation::Ack(None) => Ok(()),
-            _ => Err(Obstacle::BatonRejected),
-        }
+        let answers = step(&mut self.last_step_at, queue, stored).await?;
+        Ok(answers
+            .iter()
+            .all(|answer| matches!(answer, Confirmation::Ack(None))))
+    }
+
+    /// Runs an operation on another queue as a step of this chain.
+    pub(super) async fn step_on<T>(
+        &mut self,
+        queue: &str,
+        operation: impl Future<Output = lapin::Result<T>>,
+    ) -> Result<T, Obstacle> {
+        step(&mut self.last_step_at, queue, operation).await
     }
 
     /// Proves that the tenure lasted until after this call began.
@@ -97,6 +121,11 @@ impl<'q> Chain<'q> {
             Some(oldest) if oldest.delivery.data == expected && oldest.message_count == 1 => Ok(()),
             _ => Err(Obstacle::Contested),
         }
+    }
+
+    /// A number that is different for each baton of any tenure.
+    pub(super) fn nonce(&self) -> u64 {
+        self.id.wrapping_add(self.published)
     }
 
     /// Batons are only compared, never decoded, so they need no version and no checksum.

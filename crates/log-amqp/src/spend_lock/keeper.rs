@@ -3,7 +3,7 @@
 //! Invariant: a caller gets only a confirmation that began after its call, and a tenure ends with
 //! its chain's first error.
 
-use std::convert::Infallible;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::chain::{self, Chain, STEP_TIMEOUT};
+use super::journal::Journal;
 use super::obstacle::Obstacle;
-use super::rivals::{Demand, SILENCE_MAX};
+use super::rivals::SILENCE_MAX;
 use super::state::Tenure;
-use super::{CONFIRM_INTERVAL, Shared};
+use super::{CONFIRM_INTERVAL, Shared, SpendLock};
 use crate::broker::connection::{random, wait_before};
 use crate::broker::{Broker, BrokerError, Dialer, FailureLog, Link, Report};
 use crate::discovery::presence::wait_for;
@@ -31,13 +32,17 @@ const BACKOFF_FAILURES_MAX: u32 = 5;
 const ECHO_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a rival's bid is still awaited after the own bid, since deliveries can overtake.
 const BID_GRACE: Duration = Duration::from_millis(25);
-/// How long a shutdown waits for the broker to empty the queue.
+/// How long a shutdown waits for the broker to store the last record, or to empty the queue.
 const CLEAR_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the append of a former holder's readings may take. It is one step of the chain.
+const INHERIT_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) struct Keeper {
     shared: Arc<Shared>,
     /// A field, so that the connection can be closed after its user was cancelled.
     link: Option<Link>,
+    /// A field, so that its reader is dropped only after the connection was closed.
+    journal: Journal,
     tenures: u64,
     /// The failed attempts since the last tenure or demand began.
     failures: u32,
@@ -49,6 +54,7 @@ impl Keeper {
         let mut keeper = Self {
             shared: Arc::clone(&shared),
             link: None,
+            journal: Journal::new(SpendLock::journal_of(&shared.queue)),
             tenures: 0,
             failures: 0,
             failure_log: FailureLog::default(),
@@ -63,13 +69,13 @@ impl Keeper {
         Ended::Done
     }
 
-    async fn serve_demands(&mut self) -> Infallible {
+    async fn serve_demands(&mut self) -> ! {
         loop {
             self.wait_for_demand().await;
             self.reset_backoff();
             // A dialer that is kept would count each planned connection as a reconnect.
             let mut dialer = Dialer::new(Arc::clone(&self.shared.options), "spend lock");
-            while self.shared.demand().is_some() {
+            while self.shared.has_demand() {
                 let obstacle = self.connect_and_hold(&mut dialer).await.err();
                 let others_until = Instant::now() + SILENCE_MAX;
                 if let Some(obstacle) = &obstacle {
@@ -86,7 +92,7 @@ impl Keeper {
 
     async fn wait_for_demand(&mut self) {
         let mut nodes = self.shared.nodes.clone();
-        while self.shared.demand().is_none() {
+        while !self.shared.has_demand() {
             tokio::select! {
                 biased;
                 () = self.shared.wake.notified() => {}
@@ -110,10 +116,11 @@ impl Keeper {
         let mut broker = Broker::new(Arc::clone(&shared.options), link);
         // A broker node that has lost its disk would declare a second queue.
         cluster_probe::refuse_isolated(&mut broker).await?;
-        while let Some(demand) = shared.demand() {
-            match self.prepare(&mut broker, demand).await {
+        while shared.has_demand() {
+            match self.prepare(&mut broker).await {
                 Ok(true) => {
-                    let chain = Chain::take(&connection, &shared.queue).await?;
+                    let mut chain = Chain::take(&connection, &shared.queue).await?;
+                    self.inherit(&mut chain).await?;
                     return Err(self.hold(chain).await);
                 }
                 Ok(false) => {}
@@ -128,10 +135,9 @@ impl Keeper {
         Ok(())
     }
 
-    /// Returns whether the queue exists, and this coordinator should take the lock now.
-    async fn prepare(&mut self, broker: &mut Broker, demand: Demand) -> Result<bool, Obstacle> {
+    /// Declares the queues, and returns whether this coordinator should take the lock now.
+    async fn prepare(&mut self, broker: &mut Broker) -> Result<bool, Obstacle> {
         let is_released = match broker.messages(&self.shared.queue).await {
-            Ok(None) if demand == Demand::OlderCoordinator => return Ok(false),
             Ok(batons) => batons.unwrap_or(0) == 0,
             // The declaration below reports a refusal.
             Err(error) if is_soft(&error) => false,
@@ -148,6 +154,7 @@ impl Keeper {
             return Ok(false);
         }
         chain::declare(broker, &self.shared.queue).await?;
+        self.journal.declare(broker).await?;
         Ok(self.shared.rivals().holder().is_none())
     }
 
@@ -176,6 +183,23 @@ impl Keeper {
         timeout(ECHO_TIMEOUT, echo).await.is_ok()
     }
 
+    /// Appends the readings that a former holder may still append, so that every turn sees them.
+    async fn inherit(&mut self, chain: &mut Chain<'_>) -> Result<(), Obstacle> {
+        let inherited = self.journal.take_over(chain).await?;
+        if inherited.is_empty() {
+            return Ok(());
+        }
+        let starting = || Obstacle::Inheritance("this coordinator is starting".to_owned());
+        let append = self.shared.append.get().ok_or_else(starting)?;
+        let appended = async { Ok(timeout(INHERIT_TIMEOUT, append(inherited)).await) };
+        let appended = chain.step_on(&self.shared.queue, appended).await?;
+        let appended = appended.unwrap_or_else(|_| Err("the append takes too long".to_owned()));
+        appended.map_err(Obstacle::Inheritance)?;
+        // A tenure begins with a recent confirmation.
+        chain.extend().await?;
+        chain.confirm().await
+    }
+
     /// Runs a tenure, and returns what ended it.
     async fn hold(&mut self, chain: Chain<'_>) -> Obstacle {
         self.reset_backoff();
@@ -188,10 +212,12 @@ impl Keeper {
                 number: self.tenures,
                 confirmed_at: now,
                 waiting: Vec::new(),
+                pledges: BTreeMap::new(),
+                is_changed: false,
             });
         });
         tracing::info!("spend lock taken");
-        let Err(obstacle) = keep_confirming(shared, chain).await;
+        let Err(obstacle) = keep_confirming(shared, chain, &mut self.journal).await;
         // The cluster has spends, so a successor should not wait for the next one.
         shared.update(|state| (state.tenure, state.requested_at) = (None, Some(Instant::now())));
         telemetry::count(telemetry::SPEND_LOCK_LOSSES, 1);
@@ -223,17 +249,22 @@ impl Keeper {
         if let Some(link) = self.link.take() {
             link.close().await;
         }
+        self.journal.forget_reader();
     }
 
     /// Lets a successor begin without waiting for this coordinator's silence.
     async fn release(&mut self) {
         let tenure = self.shared.update(|state| std::mem::take(state).tenure);
-        let confirmed_at = tenure.map(|tenure| tenure.confirmed_at);
-        if let (Some(confirmed_at), Some(link)) = (confirmed_at, &self.link) {
+        let connection = self.link.as_ref().map(|link| &link.connection);
+        if let (Some(mut tenure), Some(connection)) = (tenure, connection) {
             tracing::info!("spend lock released");
+            if let Some(pledged) = tenure.next_record(false) {
+                let signed_off = self.journal.sign_off(connection, &pledged);
+                let _ = timeout(CLEAR_TIMEOUT, signed_off).await;
+            }
             // After a longer time, the batons may be a successor's.
-            if confirmed_at.elapsed() + CLEAR_TIMEOUT < SILENCE_MAX {
-                let cleared = chain::clear(&link.connection, &self.shared.queue);
+            if tenure.confirmed_at.elapsed() + CLEAR_TIMEOUT < SILENCE_MAX {
+                let cleared = chain::clear(connection, &self.shared.queue);
                 let _ = timeout(CLEAR_TIMEOUT, cleared).await;
             }
         }
@@ -246,13 +277,18 @@ impl Keeper {
     }
 }
 
-/// Confirms the tenure for its waiting callers, and at least every [`CONFIRM_INTERVAL`].
-async fn keep_confirming(shared: &Shared, mut chain: Chain<'_>) -> Result<Infallible, Obstacle> {
+/// Confirms the tenure for its waiting callers, and at least every [`CONFIRM_INTERVAL`]. Each
+/// confirmation follows a record of the pledges that its callers have made.
+async fn keep_confirming(
+    shared: &Shared,
+    mut chain: Chain<'_>,
+    journal: &mut Journal,
+) -> Result<!, Obstacle> {
     loop {
         // The claim expires, so that a process that wakes from a pause does not attract spends.
         let until = Instant::now() + CONFIRM_INTERVAL + STEP_TIMEOUT;
         shared.announce(Some(until), None);
-        // Published ahead, so that callers wait only for the get.
+        // Published ahead, so that callers do not wait for the baton.
         chain.extend().await?;
         let due = shared.with_tenure(|tenure| tenure.confirmed_at + CONFIRM_INTERVAL)?;
         while shared.with_tenure(|tenure| tenure.waiting.is_empty())? && Instant::now() < due {
@@ -260,7 +296,12 @@ async fn keep_confirming(shared: &Shared, mut chain: Chain<'_>) -> Result<Infall
         }
         let began = Instant::now();
         let callers = shared.with_tenure(|tenure| std::mem::take(&mut tenure.waiting))?;
-        chain.confirm().await?;
+        let is_idle = callers.is_empty();
+        let trims = is_idle && journal.has_readings();
+        match shared.with_tenure(|tenure| tenure.next_record(trims))? {
+            Some(pledged) => journal.confirm(&mut chain, &pledged, is_idle).await?,
+            None => chain.confirm().await?,
+        }
         shared.with_tenure(|tenure| {
             tenure.confirmed_at = began;
             for caller in callers {

@@ -1,20 +1,22 @@
 //! The lock that allows one coordinator of a cluster to decide spends: a quorum queue with a chain
-//! of batons (docs/adr/0030-spends.md).
+//! of batons, and a journal of the readings that its holder may append (docs/adr/0030-spends.md).
 //!
 //! Invariant: if the broker confirms a tenure, no other process has held the lock since that tenure
 //! began. The proof is in `chain`. Clocks and announcements decide only who tries.
 
 mod chain;
+pub(crate) mod entry;
+mod journal;
 mod keeper;
 mod obstacle;
 mod rivals;
 mod silence;
 mod state;
 
-use std::convert::Infallible;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lapin::Connection;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
@@ -23,12 +25,13 @@ use tokio::time::{Instant, sleep};
 
 use self::keeper::Keeper;
 use self::obstacle::Obstacle;
-use self::rivals::{Demand, Rivals};
+use self::rivals::{Rivals, has_older_release};
 use self::state::{Failure, Outage, State, Tenure};
 use crate::broker::Names;
 use crate::discovery::presence::{Presence, SpendClaim};
 use crate::options::AmqpOptions;
 use crate::peers::{Announcement, Nodes};
+use headcount_model::{GroupedItems, TenantName};
 use headcount_runtime::supervisor::Task;
 use headcount_telemetry as telemetry;
 
@@ -36,6 +39,9 @@ use headcount_telemetry as telemetry;
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest reason for an outage in an announcement.
 const OUTAGE_CHARS_MAX: usize = 1_000;
+
+/// Makes readings durable, or says why that failed.
+type Append = dyn Fn(GroupedItems) -> BoxFuture<'static, Result<(), String>> + Send + Sync;
 
 /// A coordinator's handle of the lock. Dropping the handle releases the lock.
 pub struct SpendLock {
@@ -56,15 +62,21 @@ struct Shared {
     state: Mutex<State>,
     /// Tells the keeper that `state` has work.
     wake: Notify,
+    append: OnceLock<Box<Append>>,
 }
 
 impl SpendLock {
-    /// The [`Announcement::spend_lock_version`] of a coordinator that uses this lock.
-    pub const VERSION: u8 = 1;
+    /// The [`Announcement::spend_lock_version`] of a coordinator that uses this lock. Version 1
+    /// has the same batons, but no journal.
+    pub const VERSION: u8 = 2;
+
+    /// The name of the journal that belongs to the lock's `queue`.
+    pub fn journal_of(queue: &str) -> String {
+        format!("{queue}.journal")
+    }
 
     /// Prepares the lock, without connecting to the broker. All coordinators must pass the
     /// `presence` of the same partition. Must be called on a Tokio runtime.
-    #[must_use]
     pub fn start(presence: &Presence) -> Self {
         let options = &presence.options;
         let layout = options.layout.as_ref();
@@ -79,6 +91,7 @@ impl SpendLock {
             claim: presence.spend_claim.clone(),
             state: Mutex::default(),
             wake: Notify::new(),
+            append: OnceLock::new(),
         });
         let (stop, stopped) = oneshot::channel();
         let keeper = Keeper::run(Arc::clone(&shared), stopped);
@@ -89,6 +102,30 @@ impl SpendLock {
         }
     }
 
+    /// Sets how the readings that a former holder has pledged are appended. A tenure begins only
+    /// after that append. Only the first call counts.
+    pub fn append_with(&self, append: Box<Append>) {
+        let _ = self.shared.append.set(append);
+    }
+
+    /// Replaces the readings that the turn of `tenant` may append, if `tenure` is current. After
+    /// the next [confirmation](Self::confirm), they are durable before any later tenure begins,
+    /// unless they are replaced again.
+    pub fn pledge(&self, tenure: u64, tenant: &TenantName, readings: Option<GroupedItems>) {
+        let mut state = self.shared.state.lock();
+        if let Some(current) = state
+            .tenure
+            .as_mut()
+            .filter(|current| current.number == tenure)
+        {
+            current.is_changed = true;
+            match readings {
+                Some(readings) => current.pledges.insert(tenant.clone(), readings),
+                None => current.pledges.remove(tenant),
+            };
+        }
+    }
+
     /// Tries to take the lock until it has a holder. [`Self::tenure`] shows a success.
     pub fn request(&self) {
         self.shared.state.lock().request(Instant::now());
@@ -96,14 +133,16 @@ impl SpendLock {
     }
 
     /// The number of the current tenure, if this process believes that it holds the lock.
-    #[must_use]
     pub fn tenure(&self) -> Option<u64> {
         self.shared.with_tenure(|tenure| tenure.number).ok()
     }
 
-    /// The number of the current tenure, if a successful confirmation began within a second.
-    #[must_use]
+    /// The number of the current tenure, if a successful confirmation began within a second, and
+    /// every known coordinator would honour the tenure's pledges.
     pub fn recent_tenure(&self) -> Option<u64> {
+        if has_older_release(&self.shared.nodes.borrow()) {
+            return None;
+        }
         let recent = self.shared.with_tenure(|tenure| {
             (tenure.confirmed_at.elapsed() < CONFIRM_INTERVAL).then_some(tenure.number)
         });
@@ -121,7 +160,6 @@ impl SpendLock {
     }
 
     /// The other coordinator that announces the lock.
-    #[must_use]
     pub fn other_holder(&self) -> Option<Arc<Announcement>> {
         Some(Arc::clone(&self.shared.rivals().holder()?.announcement))
     }
@@ -135,7 +173,6 @@ impl SpendLock {
     }
 
     /// What keeps this coordinator from taking or confirming the lock, with the remedy.
-    #[must_use]
     pub fn obstacle(&self) -> Option<String> {
         self.shared.obstacle(&self.shared.state.lock())
     }
@@ -151,7 +188,6 @@ impl SpendLock {
     }
 
     /// Why spends cannot be decided, at this coordinator or at another.
-    #[must_use]
     pub fn outage(&self) -> Option<String> {
         let (shared, mut state) = (&self.shared, self.shared.state.lock());
         match (shared.silence(&mut state), shared.obstacle(&state)) {
@@ -186,11 +222,11 @@ impl Shared {
         }
     }
 
-    /// Applies the latest announcements to the state, and returns the demand that results.
-    fn demand(&self) -> Option<Demand> {
+    /// Applies the latest announcements to the state, and returns whether to take the lock.
+    fn has_demand(&self) -> bool {
         let (rivals, mut state) = (self.rivals(), self.state.lock());
         state.observe(&rivals, Instant::now());
-        rivals.demand(state.requested_at.is_some())
+        rivals.has_demand(state.requested_at.is_some())
     }
 
     /// The error is for the keeper, whose tenure only [`SpendLock::resign`] can remove.
@@ -250,7 +286,7 @@ impl Shared {
     }
 
     /// An outage also begins and ends by time alone.
-    async fn keep_reporting(&self) -> Infallible {
+    async fn keep_reporting(&self) -> ! {
         loop {
             self.update(|_| ());
             sleep(self.options.presence_interval).await;

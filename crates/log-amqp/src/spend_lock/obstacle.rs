@@ -16,6 +16,12 @@ pub(super) enum Obstacle {
     Contested,
     /// The broker did not store a baton.
     BatonRejected,
+    /// The broker did not store an entry in the journal, which has this name.
+    JournalRejected(String),
+    /// The journal, which has this name, has a message that is no entry.
+    JournalUnreadable(String),
+    /// The readings of a former holder were not appended, for this reason.
+    Inheritance(String),
     /// This process stalled between or during two steps of its chain.
     Paused,
     /// This coordinator does not receive its own announcements.
@@ -34,7 +40,10 @@ impl From<BrokerError> for Obstacle {
 impl Obstacle {
     /// Whether another coordinator probably has the lock now, or should get it.
     pub(super) fn defers_to_others(&self) -> bool {
-        matches!(self, Self::Contested | Self::Resigned)
+        matches!(
+            self,
+            Self::Contested | Self::Resigned | Self::Inheritance(_)
+        )
     }
 
     /// The cause and the remedy, without a final period.
@@ -51,6 +60,14 @@ impl Obstacle {
                 "the queue {queue} rejected a message; the queue was deleted, or a policy sets a \
                  limit on its length"
             ),
+            Self::JournalRejected(journal) => Self::BatonRejected.explain(vhost, journal),
+            Self::JournalUnreadable(journal) => format!(
+                "the queue {journal} has a message that is damaged, or of a later release; run \
+                 that release, or delete the queue as docs/operating/repairs.md says"
+            ),
+            Self::Inheritance(why) => {
+                format!("the last spends of the former holder cannot be stored: {why}")
+            }
             Self::Paused => "the coordinator stalled for too long to keep the lock".to_owned(),
             Self::Unheard => "the broker does not deliver announcements, so the holder of the \
                               lock is unknown"
@@ -64,7 +81,7 @@ impl Obstacle {
                 orphan_repair(vhost, queue)
             ),
             Self::Broker(error) if error.is_limit() => format!(
-                "a limit of the broker leaves no room for the spend lock; allow one more queue, \
+                "a limit of the broker leaves no room for the spend lock; allow two more queues, \
                  and one more connection per coordinator ({error})"
             ),
             Self::Broker(error) if error.is_declaration_conflict() => format!(

@@ -13,15 +13,6 @@ use crate::peers::{Announcement, HeardNode, Nodes, Role};
 /// How long an announcement is believed. A holder that is silent for longer is challenged.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// Why a coordinator should try to take a lock that has no holder.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Demand {
-    /// Spends need a holder, here or at another coordinator.
-    Spends,
-    /// Release 0.7 cannot lock if the quorum queue exists, and cannot ask for a holder either.
-    OlderCoordinator,
-}
-
 /// The other coordinators that were heard lately, unless they may be forged or replayed.
 pub(super) struct Rivals(Vec<HeardNode>);
 
@@ -59,7 +50,7 @@ impl Rivals {
 
     /// Whether a rival could take over from this coordinator.
     pub(super) fn has_successor(&self) -> bool {
-        self.announcements().any(can_lock)
+        !self.0.is_empty()
     }
 
     /// Why spends fail at a rival.
@@ -70,20 +61,18 @@ impl Rivals {
         })
     }
 
-    /// `is_requested` says whether this coordinator itself needs a holder.
-    pub(super) fn demand(&self, is_requested: bool) -> Option<Demand> {
-        if self.holder().is_some() {
-            None
-        } else if is_requested || self.outage().is_some() {
-            Some(Demand::Spends)
-        } else {
-            (!self.announcements().all(can_lock)).then_some(Demand::OlderCoordinator)
-        }
+    /// Whether spends need a holder, here or at a rival, and there is none. `is_requested` says
+    /// whether this coordinator itself needs one.
+    pub(super) fn has_demand(&self, is_requested: bool) -> bool {
+        self.holder().is_none() && (is_requested || self.outage().is_some())
     }
 }
 
-fn can_lock(node: &Announcement) -> bool {
-    node.spend_lock_version >= SpendLock::VERSION
+/// Whether a coordinator is known that would take the lock without reading the journal. Even an
+/// old or unverified announcement counts, because the price of caution is only a confirmation.
+pub(super) fn has_older_release(nodes: &Nodes) -> bool {
+    let mut known = nodes.values().map(|peer| &peer.announcement);
+    known.any(|node| node.role == Role::Coordinator && node.spend_lock_version < SpendLock::VERSION)
 }
 
 #[cfg(test)]
@@ -116,16 +105,16 @@ mod tests {
                 node.holds_spend_lock = true;
                 change(node);
             });
-            holder.demand(true)
+            holder.has_demand(true)
         };
-        assert_eq!(demand(4, |_| ()), None);
+        assert!(!demand(4, |_| ()));
         let challenges = [
             demand(5, |_| ()),
             demand(0, |node| node.is_signed = false),
             demand(0, |node| node.is_unmet = true),
             demand(0, |node| node.life = 1),
         ];
-        assert_eq!(challenges, [Some(Demand::Spends); 4]);
+        assert_eq!(challenges, [true; 4]);
     }
 
     #[test]
@@ -141,12 +130,11 @@ mod tests {
 
     #[test]
     fn without_a_request_the_lock_is_taken_only_for_a_rival_that_cannot_take_it() {
-        assert_eq!(heard(0, |_| ()).demand(false), None);
+        assert!(!heard(0, |_| ()).has_demand(false));
         let failing = heard(0, |node| node.spend_outage = Some("why".into()));
-        assert_eq!(failing.demand(false), Some(Demand::Spends));
-        let older = |age_s| heard(age_s, |node| node.spend_lock_version = 0);
-        assert_eq!(older(0).demand(false), Some(Demand::OlderCoordinator));
-        assert_eq!(older(5).demand(false), None);
-        assert!(failing.has_successor() && !older(0).has_successor());
+        assert!(failing.has_demand(false));
+        let without_journal = heard(0, |node| node.spend_lock_version = 1);
+        assert!(!without_journal.has_demand(false));
+        assert!(failing.has_successor() && !heard(5, |_| ()).has_successor());
     }
 }

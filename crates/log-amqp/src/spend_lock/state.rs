@@ -3,6 +3,7 @@
 //! Invariant: this module is pure. No outage is reported for long after its cause has ended, even
 //! if no further spend arrives.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -11,6 +12,7 @@ use tokio::time::Instant;
 use super::obstacle::Obstacle;
 use super::rivals::Rivals;
 use super::silence::LastHolder;
+use headcount_model::{GroupedItems, TenantName};
 
 /// How long a request may stay without a holder before that is an outage and not a handover.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
@@ -24,6 +26,21 @@ pub(super) struct Tenure {
     pub confirmed_at: Instant,
     /// The callers that wait for the next confirmation: at most one for each running turn.
     pub waiting: Vec<oneshot::Sender<u64>>,
+    /// The readings of each running turn, from its decision until its append has ended.
+    pub pledges: BTreeMap<TenantName, GroupedItems>,
+    /// Whether `pledges` differ from the last record.
+    pub is_changed: bool,
+}
+
+impl Tenure {
+    /// All pledged readings, if they have changed since the last call, or are wanted `anyway`.
+    pub(super) fn next_record(&mut self, anyway: bool) -> Option<GroupedItems> {
+        let readings = self
+            .pledges
+            .values()
+            .flat_map(|readings| readings.iter().cloned());
+        (std::mem::take(&mut self.is_changed) || anyway).then(|| Vec::from_iter(readings).into())
+    }
 }
 
 /// Why a spend failed although the lock had a holder.

@@ -5,6 +5,7 @@
 //! caller writes fixed keys and numbers without a scan for escapes.
 
 use std::fmt::{self, Write};
+use std::ops::Range;
 
 use crate::{Decimal, VersionParts};
 
@@ -28,6 +29,25 @@ impl<'b> JsonWriter<'b> {
     #[inline]
     pub fn raw(&mut self, json: &str) -> &mut Self {
         self.0.extend_from_slice(json.as_bytes());
+        self
+    }
+
+    /// Makes room for `bytes` more.
+    pub fn reserve(&mut self, bytes: usize) -> &mut Self {
+        self.0.reserve(bytes);
+        self
+    }
+
+    /// Calls `write`, and returns the place of what it has appended.
+    #[inline]
+    pub fn place_of(&mut self, write: impl FnOnce(&mut Self) -> &mut Self) -> Range<usize> {
+        self.0.len()..write(self).0.len()
+    }
+
+    /// Appends the text at an earlier [place](Self::place_of) again.
+    #[inline]
+    pub fn repeat(&mut self, place: Range<usize>) -> &mut Self {
+        self.0.extend_from_within(place);
         self
     }
 

@@ -15,7 +15,6 @@ pub const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// Whether each `%` begins the percent-encoding of a byte. A text with another `%` is not a URI
 /// (RFC 3986, section 2.1), and its meaning is unknown.
-#[must_use]
 pub fn is_percent_encoded(text: &str) -> bool {
     let mut parts = text.split('%');
     // The part before the first `%` has no encoding to check.
@@ -28,7 +27,6 @@ pub fn is_percent_encoded(text: &str) -> bool {
 
 /// Whether `address`, `scheme://user:password@host:port/path`, is unambiguous: all delimiters in
 /// the user and the password are percent-encoded, and every `%` begins a percent-encoding.
-#[must_use]
 pub fn is_unambiguous(address: &str) -> bool {
     let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
     let authority_bytes = rest.find(['/', '?', '#']).unwrap_or(rest.len());
@@ -39,7 +37,6 @@ pub fn is_unambiguous(address: &str) -> bool {
 
 /// Escapes a user's text as a single-line CSV field that no spreadsheet evaluates as a formula.
 /// `csvField` in the dashboard's `csv.js` has the same rules.
-#[must_use]
 pub fn csv_field(text: &str) -> Cow<'_, str> {
     if text.contains(char::is_control) {
         let escaped = text.chars().map(|character| {
@@ -51,44 +48,111 @@ pub fn csv_field(text: &str) -> Cow<'_, str> {
         });
         return csv_field(&String::from_iter(escaped)).into_owned().into();
     }
-    let is_formula = is_like_formula(text);
-    // Spreadsheets in many locales split at semicolons, and a formula could follow one. Importers
-    // drop a byte order mark outside quotes.
-    if !is_formula && !text.contains([',', ';', '"', '\u{feff}']) && text.trim() == text {
+    // Importers drop a byte order mark outside quotes.
+    if !is_like_formula(text) && !text.contains([',', ';', '"', '\u{feff}']) && text.trim() == text
+    {
         return text.into();
     }
-    let mark = if is_formula { "'" } else { "" };
-    format!("\"{mark}{}\"", text.replace('"', "\"\"")).into()
+    let marked = cells(text).map(|(cell, is_formula)| {
+        let mark = if is_formula { "'" } else { "" };
+        format!("{mark}{}", cell.replace('"', "\"\""))
+    });
+    format!("\"{}\"", String::from_iter(marked)).into()
 }
 
-/// Whether [`csv_field`] may have added the apostrophe with which `cell` begins.
+/// The text of a `field` without the apostrophes that [`csv_field`] adds; `None` if it has none.
 #[inline]
-#[must_use]
-pub fn is_csv_escaped(cell: &str) -> bool {
-    cell.starts_with('\'') && is_like_formula(cell)
+pub fn csv_unescaped(field: &str) -> Option<String> {
+    let is_marked = |(cell, is_formula): (&str, bool)| is_formula && cell.starts_with('\'');
+    (field.contains('\'') && cells(field).any(is_marked))
+        .then(|| String::from_iter(cells(field).map(|cell| &cell.0[is_marked(cell).into()..])))
+}
+
+/// The cells that `text` becomes in a spreadsheet which splits at semicolons, as in many locales,
+/// each with whether it is like a formula. The quotes around a field protect nothing there, unless
+/// the field is the first of its row.
+fn cells(text: &str) -> impl Iterator<Item = (&str, bool)> {
+    text.split_inclusive(';').enumerate().map(|(at, cell)| {
+        // After a semicolon, a doubled quote reads as an empty quoted text.
+        let is_skipped = |character| at > 0 && (character == '"' || is_padding(character));
+        (cell, is_like_formula(cell.trim_start_matches(is_skipped)))
+    })
+}
+
+/// Importers trim spaces. Apostrophes are skipped so that `=a` and `'=a` stay different.
+fn is_padding(character: char) -> bool {
+    character == '\'' || character.is_whitespace()
 }
 
 fn is_like_formula(text: &str) -> bool {
-    // Importers trim spaces. Apostrophes are skipped so that `=a` and `'=a` stay different.
-    let start =
-        text.trim_start_matches(|character: char| character == '\'' || character.is_whitespace());
-    start.starts_with(FORMULA_SIGNS)
+    text.trim_start_matches(is_padding)
+        .starts_with(FORMULA_SIGNS)
 }
 
-/// Quotes `text` as one word of a POSIX shell.
-#[must_use]
+/// Quotes `text` as one word of a POSIX shell, for a message. Control characters become `?`.
 pub fn shell_word(text: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-./:".contains(letter);
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-./:,".contains(letter);
     if !text.is_empty() && text.chars().all(is_plain) {
         text.to_owned()
     } else {
-        format!("'{}'", text.replace('\'', "'\\''"))
+        let quoted = text.replace('\'', "'\\''").replace(char::is_control, "?");
+        format!("'{quoted}'")
     }
+}
+
+/// A flag with its value, which a message suggests and a user may paste into a shell.
+pub fn shell_flag(flag: &str, value: &str) -> String {
+    // A separate word that begins with a dash would be taken for the next flag.
+    let joint = if value.starts_with('-') { '=' } else { ' ' };
+    format!("{flag}{joint}{}", shell_word(value))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_cell_is_a_formula_even_between_semicolons() {
+        let pieces = ["", "a", ";", "=", "'", "\"", " ", ",", "＠"];
+        for number in 0..pieces.len().pow(5) {
+            let piece = |place| pieces[number / pieces.len().pow(place) % pieces.len()];
+            let text = String::from_iter((0..5).map(piece));
+            let field = csv_field(&text);
+            for cell in format!("first,{field}").split(';') {
+                let start = cell.trim_start_matches([' ', '"']);
+                assert!(!start.starts_with(FORMULA_SIGNS), "{field}");
+            }
+            let quoted = field.strip_circumfix('"', '"');
+            let read = quoted.map_or_else(|| field.to_string(), |text| text.replace("\"\"", "\""));
+            assert!(!read.trim_start().starts_with(FORMULA_SIGNS), "{field}");
+            assert_eq!(csv_unescaped(&read).unwrap_or(read), text);
+        }
+        assert_eq!(csv_field("a;=1+1;b"), "\"a;'=1+1;b\"");
+    }
+
+    #[test]
+    fn a_shell_reads_a_suggested_flag_as_it_was_given() {
+        for value in [
+            "a:b,c",
+            "",
+            "$(id)",
+            "`id`",
+            "it's",
+            "\"$HOME\"",
+            "a b;c",
+            "*",
+            "~",
+            "!!",
+        ] {
+            let script = format!("printf '[%s]' {}", shell_flag("--meter", value));
+            let shell = std::process::Command::new("sh")
+                .args(["-c", &script])
+                .output();
+            let words = String::from_utf8(shell.expect("a shell").stdout).expect("text");
+            assert_eq!(words, format!("[--meter][{value}]"));
+        }
+        assert_eq!(shell_flag("--by", "-\u{1b}"), "--by='-?'");
+    }
 
     #[test]
     fn delimiters_in_a_user_or_password_must_be_encoded() {

@@ -23,12 +23,16 @@
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 use smol_str::{SmolStr, SmolStrBuilder};
 use strum::VariantArray;
 
-use crate::reading::{VersionParts, split_at};
-use crate::{CheckedTenant, Horizon, NameError, Quarter, TenantName, Version, check_item_id};
+use super::name_page::PagedName;
+use crate::reading::{Labels, VersionParts, meters_in, split_at};
+use crate::{
+    CheckedTenant, Horizon, ItemHash, NameError, Quarter, TenantName, Version, check_item_id,
+};
 
 /// Sorts before every character that a tenant's name can contain.
 const SEPARATOR: char = '\x01';
@@ -80,7 +84,6 @@ impl GroupKind {
 
     /// The kind of the group with this name; `None` if this release does not know it.
     #[inline]
-    #[must_use]
     pub fn try_of(name: &str) -> Option<Self> {
         match name.bytes().next() {
             first @ Some(..b' ') => Self::ALL
@@ -91,16 +94,8 @@ impl GroupKind {
         }
     }
 
-    /// The kind of the group with this name.
-    #[deprecated(note = "it takes an unknown kind for ids; use `try_of`")]
-    #[must_use]
-    pub fn of(name: &str) -> Self {
-        Self::try_of(name).unwrap_or(Self::Ids)
-    }
-
     /// Whether keys of this kind are tombstones, which cancel other keys.
     #[inline]
-    #[must_use]
     pub fn takes_back(self) -> bool {
         match self {
             Self::Horizon | Self::Mark | Self::Voids => true,
@@ -110,7 +105,6 @@ impl GroupKind {
 
     /// Whether each key of this kind needs a key with the same hash in [`GroupName::ids`].
     #[inline]
-    #[must_use]
     pub fn needs_id(self) -> bool {
         match self {
             Self::Voids | Self::Sightings | Self::Readings => true,
@@ -119,7 +113,6 @@ impl GroupKind {
     }
 
     /// The inclusive range of group names in which a store keeps a tenant's keys of this kind.
-    #[must_use]
     pub fn groups_of(self, tenant: CheckedTenant<'_>) -> [GroupName; 2] {
         [Quarter::FIRST, Quarter::LAST].map(|quarter| match self {
             // No store has this group.
@@ -147,10 +140,39 @@ impl GroupKind {
 
 /// The name of a group; cheap to clone. Names of up to 23 bytes are stored inline, without an
 /// allocation, because every item has one.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub struct GroupName(SmolStr);
+///
+/// The readings of a post share the memory of their names. To keep one for longer than its commit,
+/// [detach](Self::detached) it.
+#[derive(Clone)]
+pub struct GroupName(Text);
+
+#[derive(Clone)]
+enum Text {
+    Own(SmolStr),
+    Paged(PagedName),
+}
+
+const _: () = assert!(size_of::<GroupName>() == size_of::<SmolStr>());
 
 impl GroupName {
+    #[inline]
+    fn own(text: SmolStr) -> Self {
+        Self(Text::Own(text))
+    }
+
+    pub(super) fn of_paged(name: PagedName) -> Self {
+        Self(Text::Paged(name))
+    }
+
+    /// A clone that keeps no other name in memory.
+    #[inline]
+    pub fn detached(&self) -> Self {
+        match &self.0 {
+            Text::Own(_) => self.clone(),
+            Text::Paged(name) => Self::own(SmolStr::new(name.as_str())),
+        }
+    }
+
     /// Parses a name; the inverse of [`Self::as_str`].
     ///
     /// # Errors
@@ -162,25 +184,22 @@ impl GroupName {
             version.ok_or(NameError::Control)?;
             id.map(check_item_id).transpose()?;
         }
-        CheckedTenant::new(tenant_of(text)).map(|_| Self(SmolStr::new(text)))
+        CheckedTenant::new(tenant_of(text)).map(|_| Self::own(SmolStr::new(text)))
     }
 
     /// The group of a horizon.
-    #[must_use]
     pub fn of_horizon(horizon: Horizon) -> Self {
         let digits = format!("{:0HORIZON_DIGITS$}", horizon.ms());
-        Self(GroupKind::Horizon.name(CheckedTenant(&digits)).finish())
+        Self::own(GroupKind::Horizon.name(CheckedTenant(&digits)).finish())
     }
 
     /// The horizon, if this is its group.
     #[inline]
-    #[must_use]
     pub fn horizon(&self) -> Option<Horizon> {
-        horizon_of(&self.0)
+        horizon_of(self.as_str())
     }
 
     /// The group of a tenant's sightings in a quarter-hour.
-    #[must_use]
     pub fn of_sightings(tenant: CheckedTenant<'_>, quarter: Quarter) -> Self {
         let mut name = GroupKind::Sightings.name(tenant);
         name.push(SEPARATOR);
@@ -188,107 +207,130 @@ impl GroupName {
             let digit = quarter.number() >> (place * DIGIT_BITS) & ((1 << DIGIT_BITS) - 1);
             name.push(char::from(ZERO + digit as u8));
         }
-        Self(name.finish())
+        Self::own(name.finish())
     }
 
     /// The group of a tenant's voids.
-    #[must_use]
     pub fn of_voids(tenant: CheckedTenant<'_>) -> Self {
-        Self(GroupKind::Voids.name(tenant).finish())
+        Self::own(GroupKind::Voids.name(tenant).finish())
     }
 
     /// The group of the mark that erases a tenant.
-    #[must_use]
     pub fn of_mark(tenant: CheckedTenant<'_>) -> Self {
-        Self(GroupKind::Mark.name(tenant).finish())
+        Self::own(GroupKind::Mark.name(tenant).finish())
     }
 
     /// The group of the ids of a tenant's readings.
-    #[must_use]
     pub fn of_reading_ids(tenant: CheckedTenant<'_>) -> Self {
-        Self(GroupKind::ReadingIds.name(tenant).finish())
+        Self::own(GroupKind::ReadingIds.name(tenant).finish())
     }
 
     /// The group of a tenant's readings with one version.
-    #[must_use]
     pub fn of_readings(tenant: CheckedTenant<'_>, version: &Version) -> Self {
         Self::of_reading(tenant, version, None)
     }
 
     /// Like [`Self::of_readings`], but also embeds the text of `id`, which must be valid. The id is
     /// omitted for a void.
-    #[must_use]
     pub fn of_reading(tenant: CheckedTenant<'_>, version: &Version, id: Option<&str>) -> Self {
-        let (tenant, text) = (tenant.as_str(), version.as_str());
+        let text = version.as_str();
         let mut name =
-            String::with_capacity(3 + tenant.len() + text.len() + id.map_or(0, str::len));
-        name.extend(GroupKind::Readings.prefix().map(char::from));
-        name.push_str(tenant);
-        name.push(SEPARATOR);
-        name.push_str(text);
-        if let Some(id) = id.filter(|_| !version.is_void()) {
-            name.push(ID_SEPARATOR);
-            name.push_str(id);
-        }
-        Self(name.into())
+            String::with_capacity(3 + tenant.as_str().len() + text.len() + id.map_or(0, str::len));
+        let id = id.filter(|_| !version.is_void());
+        push_reading(&mut name, tenant, id, |name| name.push_str(text));
+        Self::own(name.into())
     }
 
     /// The version of a group of readings.
-    #[must_use]
     pub fn version(&self) -> Option<Version> {
         self.reading().map(|(version, _)| version)
     }
 
     /// The version of a group of readings, and the text of the id if the name embeds it.
-    #[must_use]
     pub fn reading(&self) -> Option<(Version, Option<&str>)> {
-        split_reading(&self.0).map(|(version, id)| (Version::trusted(version), id))
+        self.reading_texts()
+            .map(|(version, id)| (Version::trusted(version), id))
     }
 
     /// Like [`Self::reading`], but borrows the text of the version.
     #[inline]
-    #[must_use]
     pub fn reading_texts(&self) -> Option<(&str, Option<&str>)> {
-        split_reading(&self.0)
+        match &self.0 {
+            Text::Own(text) => split_reading(text),
+            Text::Paged(name) => {
+                let (version, id) = name.texts();
+                Some((version, Some(id)))
+            }
+        }
     }
 
     /// The parts of the version in a group of readings; `None` for voids and other groups.
-    #[must_use]
+    #[inline]
     pub fn parts(&self) -> Option<VersionParts<'_>> {
-        VersionParts::of(self.reading_texts()?.0)
+        match &self.0 {
+            Text::Own(text) => VersionParts::of(split_reading(text)?.0),
+            Text::Paged(name) => Some(name.parts()),
+        }
+    }
+
+    /// The [shape](VersionParts::shape) of a group of readings; empty for voids and other groups.
+    /// Reads only the start of the name.
+    #[inline]
+    pub fn shape(&self) -> &str {
+        match &self.0 {
+            Text::Own(text) => Labels::shape_of(after_tenant(text).unwrap_or_default()),
+            Text::Paged(name) => name.parts().shape(),
+        }
+    }
+
+    /// For a group of readings: the number of meters, and the bytes of the name without the id.
+    #[inline]
+    pub(super) fn reading_size(&self) -> Option<(usize, usize)> {
+        match &self.0 {
+            Text::Own(text) => split_reading(text).map(|(version, id)| {
+                let id_bytes = id.map_or(0, |id| id.len() + 1);
+                (meters_in(version).count(), text.len() - id_bytes)
+            }),
+            Text::Paged(name) => {
+                let layout = name.layout();
+                Some((layout.version.meters.into(), layout.version_end()))
+            }
+        }
+    }
+
+    /// The hash of the embedded id, if this process has computed it already.
+    #[inline]
+    pub fn id_hash(&self) -> Option<ItemHash> {
+        match &self.0 {
+            Text::Own(_) => None,
+            Text::Paged(name) => Some(name.layout().hash),
+        }
     }
 
     /// The text of a reading's id, if the name embeds it.
     #[inline]
-    #[must_use]
     pub fn reading_id(&self) -> Option<&str> {
-        split_reading(&self.0)?.1
-    }
-
-    /// The name without the embedded id.
-    #[inline]
-    fn without_id(&self) -> &str {
-        &self.0[..self.0.len() - self.reading_id().map_or(0, |id| id.len() + 1)]
+        self.reading_texts()?.1
     }
 
     /// Removes the embedded id, if any.
     pub(crate) fn forget_id(&mut self) {
-        self.0 = self.without_id().into();
+        let id_bytes = self.reading_id().map_or(0, |id| id.len() + 1);
+        let name = self.as_str();
+        *self = Self::own(name[..name.len() - id_bytes].into());
     }
 
     /// Whether this is a group of *extended* readings, which release 0.4 cannot read: the name
     /// embeds an id, or the version exceeds the limits of that release.
     #[inline]
-    #[must_use]
     pub fn is_extended(&self) -> bool {
-        split_reading(&self.0).is_some_and(|(version, id)| {
+        self.reading_texts().is_some_and(|(version, id)| {
             id.is_some()
                 || VersionParts::of(version).is_some_and(|parts| parts.exceeds_former_limits())
         })
     }
 
     /// The group that holds the ids to which this group's keys refer.
-    #[must_use]
     pub fn ids(&self) -> Self {
         match self.kind() {
             GroupKind::ReadingIds | GroupKind::Readings => Self::of_reading_ids(self.tenant()),
@@ -302,66 +344,94 @@ impl GroupName {
 
     /// The kind of the group.
     #[inline]
-    #[must_use]
     pub fn kind(&self) -> GroupKind {
-        // The default is never used: parsing rejects names of unknown kinds.
-        GroupKind::try_of(&self.0).unwrap_or(GroupKind::Ids)
+        match &self.0 {
+            // The default is never used: parsing rejects names of unknown kinds.
+            Text::Own(text) => GroupKind::try_of(text).unwrap_or(GroupKind::Ids),
+            Text::Paged(_) => GroupKind::Readings,
+        }
     }
 
     /// The tenant, if this is the group of its mark.
     #[inline]
-    #[must_use]
     pub fn erased(&self) -> Option<TenantName> {
         (self.kind() == GroupKind::Mark).then(|| self.tenant().into())
     }
 
     /// The name as it is stored.
     #[inline]
-    #[must_use]
     pub fn as_str(&self) -> &str {
-        &self.0
+        match &self.0 {
+            Text::Own(text) => text,
+            Text::Paged(name) => name.as_str(),
+        }
     }
 
-    /// Whether the group has sightings, not ids.
+    /// The length of the name in bytes. Cheaper than that of [`Self::as_str`].
     #[inline]
-    #[must_use]
-    pub fn is_sightings(&self) -> bool {
-        is_sightings(&self.0)
+    pub fn bytes(&self) -> usize {
+        match &self.0 {
+            Text::Own(text) => text.len(),
+            Text::Paged(name) => name.bytes.into(),
+        }
+    }
+
+    /// Loads the names of posted readings into the processor's cache. The loads do not depend on
+    /// each other, so the processor waits for many cache misses at the same time.
+    pub fn touch<'n>(names: impl Iterator<Item = &'n Self>) {
+        let touched = names.map(|name| match &name.0 {
+            Text::Own(_) => 0,
+            Text::Paged(name) => name.touch(),
+        });
+        std::hint::black_box(touched.sum::<usize>());
     }
 
     /// Whether the group has a tenant's ids. Each sighting and each void needs its id there.
     #[inline]
-    #[must_use]
     pub fn is_ids(&self) -> bool {
         self.kind() == GroupKind::Ids
     }
 
     /// The quarter-hour of a group of sightings.
     #[inline]
-    #[must_use]
     pub fn quarter(&self) -> Option<Quarter> {
-        split(&self.0).map(|(_, quarter)| quarter)
+        split(self.as_str()).map(|(_, quarter)| quarter)
     }
 
     /// The tenant whose keys these are. For a horizon, its digits stand in.
     #[inline]
-    #[must_use]
     pub fn tenant(&self) -> CheckedTenant<'_> {
-        CheckedTenant(tenant_of(&self.0))
+        CheckedTenant(match &self.0 {
+            Text::Own(text) => tenant_of(text),
+            Text::Paged(name) => name.tenant(),
+        })
     }
 
     /// The tenant, if this is the group of its ids.
-    #[must_use]
     pub fn into_tenant(self) -> Option<TenantName> {
         self.is_ids().then_some(TenantName(self))
     }
 }
 
-/// Whether `name` is the name of a group of sightings.
+/// Appends the name of a group of readings. Returns the result of `push_version`.
 #[inline]
-#[must_use]
-pub fn is_sightings(name: &str) -> bool {
-    name.bytes().next() == GroupKind::Sightings.prefix()
+pub(super) fn push_reading<T>(
+    name: &mut String,
+    tenant: CheckedTenant<'_>,
+    id: Option<&str>,
+    push_version: impl FnOnce(&mut String) -> T,
+) -> T {
+    if let Some(prefix) = GroupKind::Readings.prefix() {
+        name.push(prefix.into());
+    }
+    name.push_str(tenant.as_str());
+    name.push(SEPARATOR);
+    let pushed = push_version(name);
+    if let Some(id) = id {
+        name.push(ID_SEPARATOR);
+        name.push_str(id);
+    }
+    pushed
 }
 
 /// Extracts the tenant from a group's name. A malformed name is returned whole, and so fails
@@ -387,11 +457,17 @@ fn horizon_of(name: &str) -> Option<Horizon> {
     Some(Horizon::at_ms(time_ms))
 }
 
+/// The rest of the name of a group of readings, from its version on.
+#[inline]
+fn after_tenant(name: &str) -> Option<&str> {
+    let rest = name.strip_prefix(char::from(GroupKind::Readings.prefix()?))?;
+    split_at(rest, SEPARATOR as u8).map(|(_, reading)| reading)
+}
+
 /// Extracts the texts of the version and the id from the name of a group of readings.
 #[inline]
 fn split_reading(name: &str) -> Option<(&str, Option<&str>)> {
-    let rest = name.strip_prefix(char::from(GroupKind::Readings.prefix()?))?;
-    let (_, reading) = split_at(rest, SEPARATOR as u8)?;
+    let reading = after_tenant(name)?;
     Some(
         match memchr::memrchr(ID_SEPARATOR as u8, reading.as_bytes()) {
             Some(at) => (reading.get(..at)?, reading.get(at + 1..)),
@@ -409,7 +485,6 @@ fn split(name: &str) -> Option<(&str, Quarter)> {
 /// Splits the name of a group of sightings into tenant and quarter-hour. Does not validate the
 /// tenant.
 #[inline]
-#[must_use]
 pub fn split_sightings(name: &[u8]) -> Option<(&[u8], Quarter)> {
     let rest = name.strip_prefix(&[GroupKind::Sightings.prefix()?])?;
     let (tenant, digits) = rest.split_last_chunk::<DIGITS>()?;
@@ -424,7 +499,7 @@ pub fn split_sightings(name: &[u8]) -> Option<(&[u8], Quarter)> {
 impl From<CheckedTenant<'_>> for GroupName {
     #[inline]
     fn from(checked: CheckedTenant<'_>) -> Self {
-        Self(SmolStr::new(checked.0))
+        Self::own(SmolStr::new(checked.0))
     }
 }
 
@@ -432,6 +507,25 @@ impl From<TenantName> for GroupName {
     #[inline]
     fn from(tenant: TenantName) -> Self {
         tenant.0
+    }
+}
+
+impl PartialEq for GroupName {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        match (&self.0, &other.0) {
+            (Text::Own(one), Text::Own(other)) => one == other,
+            _ => self.as_str() == other.as_str(),
+        }
+    }
+}
+
+impl Eq for GroupName {}
+
+impl Hash for GroupName {
+    #[inline]
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_str().hash(state);
     }
 }
 
@@ -452,7 +546,7 @@ impl PartialOrd for GroupName {
 impl Borrow<str> for GroupName {
     #[inline]
     fn borrow(&self) -> &str {
-        &self.0
+        self.as_str()
     }
 }
 

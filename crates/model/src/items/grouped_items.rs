@@ -5,17 +5,17 @@
 //! it as new.
 
 use std::borrow::Borrow;
+use std::iter::repeat_n;
 use std::ops::Deref;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::name_order::each_ascending;
-use crate::reading::meters_in;
 use crate::{GroupKind, GroupName, ItemHash, MissedReading, Partition, Partitioning, Version};
 
 /// Hashes of items. One hash is stored inline, without an allocation, because a tenant often has
 /// only one item in a batch.
-pub type ItemHashes = SmallVec<[ItemHash; 1]>;
+pub type ItemHashes = SmallVec<ItemHash, 1>;
 
 /// The hashes of all parts, with at most one allocation.
 #[inline]
@@ -25,7 +25,7 @@ pub(crate) fn concatenated<'h>(parts: impl Iterator<Item = &'h [ItemHash]> + Clo
         match part {
             // Most parts have a single hash, and a push is cheaper than a `memcpy` call.
             [hash] => hashes.push(*hash),
-            _ => hashes.extend_from_slice(part),
+            _ => hashes.extend_from_slice_copy(part),
         }
     }
     hashes
@@ -47,7 +47,6 @@ pub struct TenantItems {
 impl TenantItems {
     /// The kind of the group.
     #[inline]
-    #[must_use]
     pub fn kind(&self) -> GroupKind {
         self.tenant.kind()
     }
@@ -56,40 +55,41 @@ impl TenantItems {
     /// thousands of times their size in a post or batch. Excludes the text of ids, which the size
     /// of a request body already limits.
     #[inline]
-    #[must_use]
     pub fn readings_weight(&self) -> usize {
-        /// Half the memory of a row, excluding its text.
-        const ROW_BYTES: usize = 64;
-        self.tenant.reading_texts().map_or(0, |(version, id)| {
-            let text_bytes = self.tenant.as_str().len() - id.map_or(0, |id| id.len() + 1);
-            self.hashes.len() * (1 + meters_in(version).count()) * (ROW_BYTES + text_bytes)
+        (self.tenant.reading_size()).map_or(0, |(meters, text_bytes)| {
+            self.hashes.len() * reading_weight(meters, text_bytes)
         })
     }
 }
 
+/// The [weight](TenantItems::readings_weight) of one reading, whose group has a name of
+/// `text_bytes` without the id.
+#[inline]
+pub(super) fn reading_weight(meters: usize, text_bytes: usize) -> usize {
+    /// Half the memory of a row, excluding its text.
+    const ROW_BYTES: usize = 64;
+    (1 + meters) * (ROW_BYTES + text_bytes)
+}
+
 /// Whether there are groups, and all of them are marks.
 #[inline]
-#[must_use]
 pub fn only_erases(groups: &[TenantItems]) -> bool {
     !groups.is_empty() && groups.iter().all(|group| group.kind() == GroupKind::Mark)
 }
 
 /// The number of items in all groups, with duplicates.
-#[must_use]
 pub fn item_count(groups: &[TenantItems]) -> usize {
     groups.iter().map(|group| group.hashes.len()).sum()
 }
 
 /// The kind of the first of the sorted `groups`, which determines their format.
 #[inline]
-#[must_use]
 pub fn first_kind(groups: &[TenantItems]) -> GroupKind {
     groups.first().map_or(GroupKind::Ids, TenantItems::kind)
 }
 
 /// Whether any of the sorted `groups` holds readings or their ids.
 #[inline]
-#[must_use]
 pub fn has_readings(groups: &[TenantItems]) -> bool {
     let mut others = groups
         .iter()
@@ -99,7 +99,6 @@ pub fn has_readings(groups: &[TenantItems]) -> bool {
 }
 
 /// Whether any of the sorted `groups` [is extended](GroupName::is_extended).
-#[must_use]
 pub fn has_extended(groups: &[TenantItems]) -> bool {
     let mut others = groups
         .iter()
@@ -148,8 +147,17 @@ impl GroupedItems {
         Self(sorted)
     }
 
+    /// Takes groups that are sorted, distinct and not empty.
+    pub(super) fn of_sorted(groups: Vec<TenantItems>) -> Self {
+        debug_assert!(groups.is_sorted_by(|one, next| one.tenant < next.tenant));
+        Self(groups)
+    }
+
+    pub(super) fn into_groups(self) -> Vec<TenantItems> {
+        self.0
+    }
+
     /// Converts the items to voids of the same ids.
-    #[must_use]
     pub fn into_voids(mut self) -> Self {
         for group in &mut self.0 {
             group.tenant = GroupName::of_voids(group.tenant.tenant());
@@ -158,7 +166,6 @@ impl GroupedItems {
     }
 
     /// Converts the items to voids of the readings with the same ids.
-    #[must_use]
     pub fn into_reading_voids(mut self) -> Self {
         for group in &mut self.0 {
             group.tenant = GroupName::of_readings(group.tenant.tenant(), &Version::void());
@@ -167,7 +174,6 @@ impl GroupedItems {
     }
 
     /// Strips the text of ids from readings, leaving only their hashes.
-    #[must_use]
     pub fn without_ids(mut self) -> Self {
         self.0.iter_mut().for_each(|group| group.tenant.forget_id());
         self.0.into()
@@ -175,7 +181,7 @@ impl GroupedItems {
 
     /// Merges the items of `posts`. Also returns which items belong to which post. Merging copies
     /// the items, which briefly doubles their memory; the batch size limit bounds that.
-    pub(crate) fn merge(mut posts: impl ExactSizeIterator<Item = Self>) -> (Self, Shares) {
+    pub fn merge(mut posts: impl ExactSizeIterator<Item = Self>) -> (Self, Shares) {
         let mut shares = Shares {
             posts: posts.len(),
             runs: Vec::new(),
@@ -195,7 +201,6 @@ impl GroupedItems {
     }
 
     /// Splits the items by partition. Partitions without items are left out.
-    #[must_use]
     pub fn split(self, partitioning: Partitioning) -> Vec<(Partition, Self)> {
         // An eighth more than the mean, so that few parts have to reallocate.
         let groups = item_count(&self) * 9 / 8 / usize::from(partitioning.count());
@@ -229,13 +234,12 @@ impl GroupedItems {
 
 /// A bit set of the items of a batch that were new, by the item's index in the batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NewBits(SmallVec<[u64; 2]>);
+pub struct NewBits(SmallVec<u64, 2>);
 
 impl NewBits {
     /// Makes an empty set for `items` items.
-    #[must_use]
     pub fn none_of(items: usize) -> Self {
-        Self(SmallVec::from_elem(0, items.div_ceil(64)))
+        Self(SmallVec::from_iter(repeat_n(0, items.div_ceil(64))))
     }
 
     /// Marks the item at `index`. An index beyond the batch is ignored.
@@ -272,7 +276,7 @@ impl NewBits {
 pub struct NewItems {
     /// The number of new items.
     pub count: u64,
-    /// Which items are new, if the batch [has items of several posts](crate::Batch::unmarked).
+    /// Which items are new, if the batch has items of several posts.
     pub marks: NewBits,
     /// The readings that may not count as they were sent, by their indexes in the batch, ascending.
     pub misses: Vec<(usize, MissedReading)>,
@@ -289,12 +293,11 @@ pub struct Shares {
 
 impl Shares {
     /// Returns how many of the batch's `new` items belong to each post.
-    #[must_use]
-    pub fn of_posts(&self, new: &NewItems) -> SmallVec<[u64; 1]> {
+    pub fn of_posts(&self, new: &NewItems) -> SmallVec<u64, 1> {
         if self.posts == 1 {
-            return smallvec![new.count];
+            return SmallVec::inline([new.count]);
         }
-        let mut of_posts = smallvec![0; self.posts];
+        let mut of_posts = SmallVec::from_iter(repeat_n(0, self.posts));
         let mut begin = 0;
         for &(post, items) in &self.runs {
             let end = begin + items as usize;
@@ -305,7 +308,6 @@ impl Shares {
     }
 
     /// Returns the misses of each post, or an empty vector if the batch has none.
-    #[must_use]
     pub fn misses_of_posts(&self, new: &NewItems) -> Vec<Vec<MissedReading>> {
         if new.misses.is_empty() {
             return Vec::new();

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a group has its hashes in the order of their arrival, and its name is built once.
 
+use std::collections::BTreeSet;
+
 use smallvec::SmallVec;
 
 use super::grouped_items::concatenated;
@@ -9,13 +11,23 @@ use super::id_hasher::IdHasher;
 use super::name_order::each_ascending;
 use crate::{CheckedTenant, GroupName, GroupedItems, Quarter, TenantItems};
 
+/// The most bytes of tenants in the names of a post's groups. It allows 400,000 events, each in a
+/// quarter-hour of its own, for a tenant of 125 bytes.
+const NAMES_BYTES_MAX: usize = 48 << 20;
+/// A tenant of this length adds little to what a group takes anyway, so it is not counted.
+const SHORT_TENANT_BYTES_MAX: usize = 64;
+
 /// Collects valid items, and returns them as [`GroupedItems`].
 #[derive(Default)]
 pub struct Grouper {
     /// The tenant names of all streaks, concatenated.
     names: String,
-    streaks: SmallVec<[Streak; 1]>,
+    streaks: SmallVec<Streak, 1>,
     ids: IdHasher,
+    /// The bytes of the long tenants' names, once for each of `long_groups`.
+    repeated_bytes: usize,
+    /// The groups of long tenants: the start of the name in `names`, and the quarter-hour.
+    long_groups: BTreeSet<(usize, Option<Quarter>)>,
 }
 
 /// Consecutive items of one group.
@@ -40,6 +52,10 @@ impl Grouper {
                 begin..self.names.len()
             }
         };
+        if tenant.len() > SHORT_TENANT_BYTES_MAX && self.long_groups.insert((tenant.start, quarter))
+        {
+            self.repeated_bytes += tenant.len();
+        }
         self.streaks.push(Streak {
             tenant,
             quarter,
@@ -48,8 +64,13 @@ impl Grouper {
         self.ids.push(id);
     }
 
+    /// Whether the names of the groups may take too much memory. A tenant that a URL names once is
+    /// repeated in the name of each quarter-hour, so the size of the body does not limit them.
+    pub fn is_full(&self) -> bool {
+        self.repeated_bytes > NAMES_BYTES_MAX
+    }
+
     /// Hashes the remaining ids and returns the groups.
-    #[must_use]
     pub fn finish(mut self) -> GroupedItems {
         let hashes = std::mem::take(&mut self.ids).finish();
         let streaks = self.streaks.as_slice();
@@ -102,6 +123,18 @@ mod tests {
 
     use super::*;
     use crate::{ItemHash, ItemHashes, TenantName};
+
+    #[test]
+    fn a_long_tenant_fills_a_post_only_with_many_quarter_hours() {
+        let tenant = TenantName::new(&"😀".repeat(256)).expect("valid");
+        for (quarters, is_full) in [(1, false), (2, false), (50_000, true)] {
+            let mut grouper = Grouper::default();
+            for at in 0..50_000 {
+                grouper.add(tenant.tenant(), Quarter::new(at % quarters), "1");
+            }
+            assert_eq!(grouper.is_full(), is_full);
+        }
+    }
 
     proptest! {
         #[test]

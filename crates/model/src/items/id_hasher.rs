@@ -37,7 +37,7 @@ const FLAGS: u32 = 1 | 2 | 8;
 /// Collects ids and returns their hashes.
 #[derive(Default)]
 pub(crate) struct IdHasher {
-    hashes: SmallVec<[ItemHash; 1]>,
+    hashes: SmallVec<ItemHash, 1>,
     /// Allocated at the second id, because most posts have only one.
     waiting: Option<Box<Waiting>>,
 }
@@ -54,8 +54,7 @@ struct Waiting {
 
 impl ItemHash {
     /// Hashes many ids, several times faster than calling [`Self::of_id`] for each.
-    #[must_use]
-    pub fn of_ids<'i>(ids: impl IntoIterator<Item = &'i str>) -> SmallVec<[Self; 1]> {
+    pub fn of_ids<'i>(ids: impl IntoIterator<Item = &'i str>) -> SmallVec<Self, 1> {
         let mut hasher = IdHasher::default();
         ids.into_iter().for_each(|id| hasher.push(id));
         hasher.finish()
@@ -85,7 +84,7 @@ impl IdHasher {
         }
     }
 
-    pub(crate) fn finish(mut self) -> SmallVec<[ItemHash; 1]> {
+    pub(crate) fn finish(mut self) -> SmallVec<ItemHash, 1> {
         if let Some(mut waiting) = self.waiting.filter(|waiting| waiting.count > 0) {
             waiting.hash_into(&mut self.hashes);
         }

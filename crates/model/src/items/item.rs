@@ -85,7 +85,6 @@ pub struct ItemHash(pub [u8; ITEM_HASH_BYTES]);
 impl ItemHash {
     /// Hashes an item's id.
     #[inline]
-    #[must_use]
     pub fn of_id(id: &str) -> Self {
         let digest = blake3::hash(id.as_bytes());
         let mut bytes = [0; ITEM_HASH_BYTES];
@@ -139,7 +138,6 @@ impl<'t> CheckedTenant<'t> {
     }
 
     /// The checked text.
-    #[must_use]
     pub fn as_str(self) -> &'t str {
         self.0
     }
@@ -161,26 +159,22 @@ impl TenantName {
     }
 
     /// The valid name that sorts first.
-    #[must_use]
     pub fn least() -> Self {
         CheckedTenant(" ").into()
     }
 
     /// The group of the tenant's voids.
-    #[must_use]
     pub fn voids(&self) -> GroupName {
         GroupName::of_voids(self.tenant())
     }
 
     /// The name as the client wrote it.
     #[inline]
-    #[must_use]
     pub fn as_str(&self) -> &str {
         self.0.as_str()
     }
 
     /// The group of the tenant's sightings in a quarter-hour.
-    #[must_use]
     pub fn sightings(&self, quarter: Quarter) -> GroupName {
         GroupName::of_sightings(CheckedTenant(self.as_str()), quarter)
     }

@@ -43,7 +43,6 @@ impl FoundItems {
     }
 
     /// Adds the answer of another partition or replica.
-    #[must_use]
     pub fn merged(mut self, other: &Self) -> Self {
         for (tenant, ids) in &other.items {
             for (hash, state) in ids {
@@ -54,7 +53,6 @@ impl FoundItems {
     }
 
     /// The state of an item; `None` if it is unknown.
-    #[must_use]
     pub fn state(&self, tenant: &TenantName, hash: &ItemHash) -> Option<ItemState> {
         self.items.get(tenant)?.get(hash).copied()
     }

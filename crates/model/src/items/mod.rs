@@ -2,6 +2,7 @@
 //!
 //! Invariant: an id has the same hash and the same group in every release.
 
+mod cut;
 pub(crate) mod group_name;
 pub(crate) mod grouped_items;
 pub(crate) mod grouper;
@@ -9,4 +10,8 @@ pub(crate) mod id_hasher;
 pub(crate) mod item;
 pub(crate) mod look_up;
 pub(crate) mod name_order;
+mod name_page;
+pub(crate) mod partition;
+pub(crate) mod post_kind;
 pub(crate) mod quarter;
+pub(crate) mod reading_grouper;

@@ -67,6 +67,9 @@ fn common_prefix_len<'n>(mut names: impl Iterator<Item = &'n [u8]>) -> usize {
 
 /// The first bytes as the high bits of a number, padded with zeros.
 fn head(bytes: &[u8]) -> u128 {
+    if let Some(long) = bytes.first_chunk() {
+        return u128::from_be_bytes(*long) >> u32::BITS << u32::BITS;
+    }
     let mut head = [0; size_of::<u128>()];
     for (to, byte) in head[..HEAD_BYTES].iter_mut().zip(bytes) {
         *to = *byte;

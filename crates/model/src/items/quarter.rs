@@ -23,14 +23,12 @@ impl Quarter {
 
     /// The quarter-hour with this number; `None` after the last.
     #[inline]
-    #[must_use]
     pub fn new(number: u32) -> Option<Self> {
         (number <= Self::LAST.0).then_some(Self(number))
     }
 
     /// The quarter-hour that contains this Unix time, or the nearest one that exists.
     #[inline]
-    #[must_use]
     pub fn nearest(seconds: i64) -> Self {
         let number = seconds.div_euclid(QUARTER_SECONDS);
         Self(number.clamp(0, i64::from(Self::LAST.0)) as u32)
@@ -38,27 +36,23 @@ impl Quarter {
 
     /// Like [`Self::nearest`], for a Unix time in milliseconds.
     #[inline]
-    #[must_use]
     pub fn of_ms(time_ms: u64) -> Self {
         Self::nearest((time_ms / 1_000).cast_signed())
     }
 
     /// The start of the quarter-hour, in Unix milliseconds.
     #[inline]
-    #[must_use]
     pub fn start_ms(self) -> u64 {
         self.start_seconds().cast_unsigned() * 1_000
     }
 
     /// The number of quarter-hours since the Unix epoch.
     #[inline]
-    #[must_use]
     pub fn number(self) -> u32 {
         self.0
     }
 
     /// The start of the quarter-hour, in Unix seconds.
-    #[must_use]
     pub fn start_seconds(self) -> i64 {
         i64::from(self.0) * QUARTER_SECONDS
     }

@@ -20,7 +20,6 @@ pub struct TenantRange {
 impl TenantRange {
     /// Whether the group `name` sorts before the range, as every kind of group except ids does.
     /// Suitable as the predicate of a binary search over sorted names.
-    #[must_use]
     pub fn begins_after(&self, name: &str) -> bool {
         GroupKind::try_of(name) != Some(GroupKind::Ids)
             || name < self.prefix.as_str()

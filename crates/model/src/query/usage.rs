@@ -36,7 +36,6 @@ impl Measure {
     pub const ALL: &[Self] = Self::VARIANTS;
 
     /// The measure with this name in the API.
-    #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL
             .iter()
@@ -45,7 +44,6 @@ impl Measure {
     }
 
     /// A description of the measure, for users.
-    #[must_use]
     pub fn meaning(self) -> &'static str {
         match self {
             Self::Distinct => "the ids that were seen in a bucket",
@@ -54,7 +52,6 @@ impl Measure {
     }
 
     /// The name used in the API.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Distinct => "distinct",
@@ -63,10 +60,10 @@ impl Measure {
     }
 }
 
-/// The layout of the counts in a usage query for distinct ids.
+/// Which counts a usage query for distinct ids returns.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Shape {
+pub enum UsageKind {
     /// One count per bucket.
     #[default]
     Plain,
@@ -78,9 +75,8 @@ pub enum Shape {
     Cohorts,
 }
 
-impl Shape {
+impl UsageKind {
     /// The number of buckets that one count spans.
-    #[must_use]
     pub fn window(self) -> usize {
         match self {
             Self::Rolling(window) => window.get().into(),
@@ -88,8 +84,7 @@ impl Shape {
         }
     }
 
-    /// Whether the shape is valid for `period` and `measure`.
-    #[must_use]
+    /// Whether the kind is valid for `period` and `measure`.
     pub fn suits(self, period: &Period, measure: Measure) -> bool {
         match (self, measure) {
             (Self::Plain, _) => true,
@@ -100,7 +95,6 @@ impl Shape {
     }
 
     /// The number of counts for a period that the shape [suits](Self::suits).
-    #[must_use]
     pub fn counts(self, period: &Period) -> usize {
         match (self, period.buckets()) {
             (Self::Cohorts, buckets) => buckets * (buckets + 1) / 2,
@@ -117,7 +111,6 @@ pub struct Period(Arc<[Quarter]>);
 impl Period {
     /// The buckets between `boundaries`; `None` unless the boundaries are sorted and form 1 to
     /// [`BUCKETS_MAX`] buckets.
-    #[must_use]
     pub fn new(boundaries: Vec<Quarter>) -> Option<Self> {
         let is_valid = (2..=BUCKETS_MAX + 1).contains(&boundaries.len()) && boundaries.is_sorted();
         is_valid.then(|| Self(boundaries.into()))
@@ -128,32 +121,27 @@ impl Period {
     }
 
     /// Where each bucket begins, and where the last one ends.
-    #[must_use]
     pub fn boundaries(&self) -> &[Quarter] {
         &self.0
     }
 
     /// The number of buckets.
-    #[must_use]
     pub fn buckets(&self) -> usize {
         self.0.len() - 1
     }
 
     /// The number of boundaries at or before `quarter`: 0 before the period, 1 in the first bucket,
     /// and so on.
-    #[must_use]
     pub fn passed(&self, quarter: Quarter) -> usize {
         self.0.partition_point(|boundary| *boundary <= quarter)
     }
 
     /// The quarter-hours that the period spans.
-    #[must_use]
     pub fn quarters(&self) -> Range<Quarter> {
         self.0[0]..self.0[self.buckets()]
     }
 
     /// The quarter-hours on whose sightings a measure depends.
-    #[must_use]
     pub fn read_by(&self, measure: Measure) -> Range<Quarter> {
         match measure {
             Measure::Distinct => self.quarters(),
@@ -181,7 +169,7 @@ impl From<Period> for Vec<Quarter> {
 pub struct Usage {
     /// The count for the whole period, with each id counted once.
     pub total: u64,
-    /// The count of each bucket, or the counts of another [`Shape`].
+    /// The count of each bucket, or the counts of another [`UsageKind`].
     pub buckets: Vec<u64>,
     /// The number of sightings behind these counts; for new ids, all sightings in the store. The
     /// replica with more sightings is more up to date, even if it has fewer new ids in the period.
@@ -190,14 +178,12 @@ pub struct Usage {
 
 impl Usage {
     /// The usage of a tenant without sightings.
-    #[must_use]
     pub fn none(period: &Period) -> Self {
-        Self::none_in(period, Shape::Plain)
+        Self::none_in(period, UsageKind::Plain)
     }
 
     /// Like [`Self::none`], for any shape.
-    #[must_use]
-    pub fn none_in(period: &Period, shape: Shape) -> Self {
+    pub fn none_in(period: &Period, shape: UsageKind) -> Self {
         Self {
             total: 0,
             buckets: vec![0; shape.counts(period)],

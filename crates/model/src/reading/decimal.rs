@@ -17,6 +17,15 @@ const U64_DIGITS: usize = 19;
 /// Maximum number of integer digits of a sum.
 const SUM_DIGITS: i64 = 37;
 const ONE: u64 = 10_u64.pow(DECIMALS as u32);
+/// The value of the last digit of a fraction, by the number of its digits.
+const SCALES: [u64; DECIMALS + 1] = {
+    let (mut scales, mut at) = ([ONE; _], 1);
+    while at <= DECIMALS {
+        scales[at] = scales[at - 1] / 10;
+        at += 1;
+    }
+    scales
+};
 
 /// Why a text is not an amount. Each message is worded to follow the field's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -62,7 +71,6 @@ impl Decimal {
     }
 
     /// Whether the amount is in the range allowed for a reading's value.
-    #[must_use]
     pub fn is_value(self) -> bool {
         self.has_digits(VALUE_DIGITS as u32)
     }
@@ -93,13 +101,11 @@ impl Decimal {
     }
 
     /// The floor of the amount, and the remainder in units of 10^-12.
-    #[must_use]
     pub fn parts(self) -> (i128, u64) {
         (self.whole, self.fraction)
     }
 
     /// The inverse of [`parts`](Self::parts); `None` if `fraction` is 10^12 or more.
-    #[must_use]
     pub fn from_parts(whole: i128, fraction: u64) -> Option<Self> {
         (fraction < ONE).then_some(Self { whole, fraction })
     }
@@ -108,10 +114,68 @@ impl Decimal {
     fn read(text: &str, digits_max: i64) -> Result<Self, DecimalError> {
         let unsigned = text.strip_prefix('-');
         let number = UnsignedLiteral::of(unsigned.unwrap_or(text)).ok_or(DecimalError::Form)?;
-        let amount = number.rounded(digits_max);
-        let amount = amount.filter(|amount| amount.whole < 10_i128.pow(digits_max as u32));
+        let is_in_range = |amount: &Decimal| amount.whole < 10_i128.pow(digits_max as u32);
+        let amount = (number.short()).or_else(|| number.rounded(digits_max).filter(is_in_range));
         let amount = amount.ok_or(DecimalError::TooLarge(digits_max))?;
         Ok(if unsigned.is_some() { -amount } else { amount })
+    }
+}
+
+/// The value of a reading on its way into a version's text. Most senders write an amount as that
+/// text does, and then it is neither computed nor formatted.
+#[derive(Debug, Clone, Copy)]
+pub struct Amount<'t>(AmountForm<'t>);
+
+#[derive(Debug, Clone, Copy)]
+enum AmountForm<'t> {
+    /// The text form of a [`Decimal`] that is in the range of values.
+    Text(&'t str),
+    Number(Decimal),
+}
+
+impl<'t> Amount<'t> {
+    /// Reads what [`Decimal::value`] reads.
+    ///
+    /// # Errors
+    /// Those of `Decimal::value`.
+    #[inline]
+    pub fn parse(text: &'t str) -> Result<Self, DecimalError> {
+        let unsigned = text.strip_prefix('-').unwrap_or(text);
+        let number = UnsignedLiteral::of(unsigned).ok_or(DecimalError::Form)?;
+        let (digits, decimals) = (number.whole.len(), number.fraction.len());
+        let is_canonical = unsigned.len() == digits + decimals + usize::from(decimals > 0)
+            && digits <= VALUE_DIGITS as usize
+            && decimals <= DECIMALS
+            && !number.fraction.ends_with(b"0")
+            && text != "-0";
+        if is_canonical {
+            Ok(Self(AmountForm::Text(text)))
+        } else {
+            Decimal::value(text).map(Self::from)
+        }
+    }
+
+    /// See [`Decimal::is_value`].
+    #[inline]
+    pub(crate) fn is_value(&self) -> bool {
+        match self.0 {
+            AmountForm::Text(_) => true,
+            AmountForm::Number(number) => number.is_value(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn write_to(&self, out: &mut String) {
+        match self.0 {
+            AmountForm::Text(text) => out.push_str(text),
+            AmountForm::Number(number) => _ = number.write_to(out),
+        }
+    }
+}
+
+impl From<Decimal> for Amount<'_> {
+    fn from(number: Decimal) -> Self {
+        Self(AmountForm::Number(number))
     }
 }
 
@@ -123,6 +187,7 @@ struct UnsignedLiteral<'t> {
 }
 
 impl<'t> UnsignedLiteral<'t> {
+    #[inline(always)]
     fn of(text: &'t str) -> Option<Self> {
         let digits = |text: &'t [u8]| {
             let count = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -147,19 +212,19 @@ impl<'t> UnsignedLiteral<'t> {
         })
     }
 
+    /// The number, if it needs no rounding and its integer digits fit in a `u64`, like nearly all.
+    #[inline(always)]
+    fn short(&self) -> Option<Decimal> {
+        let scale = SCALES.get(self.fraction.len())?;
+        let add = |sum, digit: &u8| sum * 10 + u64::from(digit - b'0');
+        (self.exponent == 0 && self.whole.len() <= U64_DIGITS).then(|| Decimal {
+            whole: self.whole.iter().fold(0, add).into(),
+            fraction: self.fraction.iter().fold(0, add) * scale,
+        })
+    }
+
     /// Rounds to `DECIMALS` places; `None` if there are more than `digits_max` integer digits.
     fn rounded(&self, digits_max: i64) -> Option<Decimal> {
-        // Fast path: nearly all amounts need no rounding, and the store parses each several times.
-        if self.exponent == 0
-            && self.whole.len() <= U64_DIGITS
-            && let Some(zeros) = DECIMALS.checked_sub(self.fraction.len())
-        {
-            let add = |sum, digit: &u8| sum * 10 + u64::from(digit - b'0');
-            return Some(Decimal {
-                whole: self.whole.iter().fold(0, add).into(),
-                fraction: self.fraction.iter().fold(0, add) * 10_u64.pow(zeros as u32),
-            });
-        }
         let all = || {
             self.whole
                 .iter()
@@ -304,6 +369,18 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn an_amount_is_written_as_its_decimal_is(
+            text in "-?(0|[019]|9{19,21})(\\.([05]{0,2}|[09]{11,13}))?(e-?[01])?",
+        ) {
+            let written = Amount::parse(&text).map(|amount| {
+                let mut written = String::new();
+                amount.write_to(&mut written);
+                written
+            });
+            prop_assert_eq!(written, Decimal::value(&text).map(|number| number.to_string()));
+        }
+
         #[test]
         fn it_adds_and_compares_as_integers_do(one: i64, other: i64) {
             let of = |units: i128| Decimal::value(&format!("{units}e-12")).expect("valid");

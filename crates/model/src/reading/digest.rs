@@ -24,7 +24,6 @@ pub struct Digest(u128);
 impl Digest {
     /// The digest itself, or its inverse if `sign` is negative.
     #[inline]
-    #[must_use]
     pub fn signed(self, sign: i64) -> Self {
         if sign < 0 { -self } else { self }
     }
@@ -105,7 +104,6 @@ impl EntryHasher {
     }
 
     /// The digest of the current entry, for a meter in which the entry has `value`.
-    #[must_use]
     pub fn digest(&mut self, value: Decimal) -> Digest {
         self.text.truncate(self.shared_bytes);
         let _ = value.write_to(&mut self.text);

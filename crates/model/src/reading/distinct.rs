@@ -7,6 +7,9 @@
 //!
 //! A member is a `u128`: the value's hash (96 bits), the bucket (16), and the group's index in the
 //! page (16). In JSON a set is the base64 of its members, big-endian.
+//!
+//! A store that has all readings may send [only the counts](ValueSet::counted), if the query allows
+//! that. In JSON, each count is then a `#` and its digits.
 
 use std::fmt;
 use std::sync::Arc;
@@ -35,7 +38,6 @@ pub struct Member(u128);
 impl Member {
     /// `group` is `None` if the reading's group is not on the page.
     #[inline]
-    #[must_use]
     pub fn new(value: ItemHash, bucket: usize, group: Option<usize>) -> Self {
         let mut bytes = [0; MEMBER_BYTES];
         bytes[..value.0.len()].copy_from_slice(&value.0);
@@ -72,9 +74,13 @@ impl Member {
     }
 }
 
-/// A sorted set of [`Member`]s; cheap to clone.
+/// A sorted set of [`Member`]s, or only its counts; cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ValueSet(Arc<Vec<Member>>);
+pub struct ValueSet {
+    members: Arc<Vec<Member>>,
+    /// The count of each bucket and the total, in place of any members.
+    counted: Option<Arc<[i64]>>,
+}
 
 fn remove_redundant(members: &mut Vec<Member>) {
     members.dedup_by(|next, kept| {
@@ -83,20 +89,37 @@ fn remove_redundant(members: &mut Vec<Member>) {
 }
 
 impl ValueSet {
-    /// The members, ascending.
-    #[must_use]
-    pub fn members(&self) -> &[Member] {
-        &self.0
+    /// Stands for a set without groups, given the count of each bucket and then the total. It
+    /// cannot be merged with another set.
+    pub fn counted(counts: &[i64]) -> Self {
+        Self {
+            counted: Some(counts.into()),
+            ..Self::default()
+        }
     }
 
-    /// Whether the set is empty.
-    #[must_use]
+    /// Replaces the members of a set without groups by [their counts](Self::counted).
+    pub fn count(&mut self, buckets: usize) {
+        *self = Self::counted(&self.counts(buckets, 0).concat());
+    }
+
+    /// The members, ascending.
+    pub fn members(&self) -> &[Member] {
+        &self.members
+    }
+
+    /// Whether it has counts in place of members, so that it cannot be joined with another set.
+    pub fn is_counted(&self) -> bool {
+        self.counted.is_some()
+    }
+
+    /// Whether it has neither members nor counts.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.members.is_empty() && self.counted.is_none()
     }
 
     pub(crate) fn extend(&mut self, added: impl ExactSizeIterator<Item = Member>) {
-        let members = Arc::make_mut(&mut self.0);
+        let members = Arc::make_mut(&mut self.members);
         let known = members.len();
         members.reserve_exact(added.len());
         members.extend(added);
@@ -113,7 +136,7 @@ impl ValueSet {
 
     /// Renumbers the groups. `new_index` must ascend, and may be `None` only for the last groups.
     pub(crate) fn regroup(&mut self, new_index: impl Fn(usize) -> Option<usize>) {
-        let members = Arc::make_mut(&mut self.0);
+        let members = Arc::make_mut(&mut self.members);
         members
             .iter_mut()
             .for_each(|member| *member = member.regrouped(&new_index));
@@ -123,11 +146,11 @@ impl ValueSet {
     /// How many of the first `groups` groups fit into `members_max`; `None` if the pairs alone do
     /// not fit. The first group needs no extra members, so it fits whenever the pairs do.
     pub(crate) fn groups_within(&self, groups: usize, members_max: usize) -> Option<usize> {
-        if self.0.len() <= members_max {
+        if self.members.len() <= members_max {
             return Some(groups);
         }
         let (mut room, mut extra_members) = (members_max, vec![0; groups]);
-        for of_pair in self.0.chunk_by(|one, next| one.pair() == next.pair()) {
+        for of_pair in self.members.chunk_by(|one, next| one.pair() == next.pair()) {
             room = room.checked_sub(1)?;
             for group in of_pair[1..].iter().filter_map(|member| member.group()) {
                 extra_members[group] += 1;
@@ -137,20 +160,27 @@ impl ValueSet {
         Some(extra_members.into_iter().take_while(fits).count())
     }
 
-    /// Whether every member's indexes are below `buckets` and `groups`.
-    #[must_use]
+    /// Whether its indexes or its counts fit `buckets` and `groups`.
     pub fn is_within(&self, buckets: usize, groups: usize) -> bool {
-        (self.0.iter()).all(|member| member.bucket() < buckets && member.group() < Some(groups))
+        let is_within =
+            |member: &Member| member.bucket() < buckets && member.group() < Some(groups);
+        match &self.counted {
+            Some(counts) => counts.len() == buckets + 1 && groups == 0,
+            None => self.members.iter().all(is_within),
+        }
     }
 
     /// The distinct counts, as a table. It has a row per group and a last row for the tenant, and a
     /// column per bucket and a last column for the total.
     pub(crate) fn counts(&self, buckets: usize, groups: usize) -> Vec<Vec<i64>> {
+        if let Some(counts) = &self.counted {
+            return vec![counts.to_vec()];
+        }
         let (mut counts, mut last) = (
             vec![vec![0; buckets + 1]; groups + 1],
             vec![None; groups + 1],
         );
-        for &member in self.0.iter() {
+        for &member in self.members.iter() {
             for row in member.group().into_iter().chain([groups]) {
                 let before = last[row].replace(member);
                 counts[row][member.bucket()] +=
@@ -164,6 +194,11 @@ impl ValueSet {
 
     /// Parses the output of [`fmt::Display`].
     pub(crate) fn read(text: &str) -> Option<Self> {
+        if let Some(counts) = text.strip_prefix('#') {
+            let counts = counts.split('#').map(|count| count.parse::<u32>().ok());
+            let counts: Option<Vec<_>> = counts.map(|count| count.map(i64::from)).collect();
+            return Some(Self::counted(&counts?));
+        }
         let mut members =
             Vec::with_capacity(BASE64_NOPAD.decode_len(text.len()).ok()? / MEMBER_BYTES);
         for part in text
@@ -180,15 +215,19 @@ impl ValueSet {
                     .map(|bytes| Member(u128::from_be_bytes(*bytes))),
             );
         }
-        members
-            .is_sorted_by(|one, next| one < next)
-            .then(|| Self(Arc::new(members)))
+        members.is_sorted_by(|one, next| one < next).then(|| Self {
+            members: Arc::new(members),
+            counted: None,
+        })
     }
 }
 
 impl fmt::Display for ValueSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.chunks(TEXT_MEMBERS).try_for_each(|members| {
+        if let Some(counts) = &self.counted {
+            return counts.iter().try_for_each(|count| write!(f, "#{count}"));
+        }
+        self.members.chunks(TEXT_MEMBERS).try_for_each(|members| {
             let bytes = Vec::from_iter(members.iter().map(|member| member.0.to_be_bytes()));
             f.write_str(&BASE64_NOPAD.encode(bytes.as_flattened()))
         })
@@ -237,6 +276,11 @@ mod tests {
             };
             let expected = (0..=kept).map(|row| [0, 1, 2].map(|column| count(row, column)));
             prop_assert_eq!(cut(kept).counts(2, kept), Vec::from_iter(expected));
+            let mut counted = cut(0);
+            counted.count(2);
+            prop_assert!(counted.is_within(2, 0) && !counted.is_within(1, 0));
+            prop_assert_eq!(counted.counts(2, 0), cut(0).counts(2, 0));
+            prop_assert_eq!(ValueSet::read(&counted.to_string()), Some(counted));
         }
     }
 }

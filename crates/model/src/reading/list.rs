@@ -33,7 +33,6 @@ pub enum Order {
 impl Order {
     /// Reverses an ascending comparison if the order is descending.
     #[inline]
-    #[must_use]
     pub fn of(self, ascending: Ordering) -> Ordering {
         match self {
             Self::Asc => ascending,
@@ -55,7 +54,6 @@ pub struct Entry {
 
 impl Entry {
     /// The entry's sort key.
-    #[must_use]
     pub fn key(&self) -> EntryKey {
         EntryKey {
             time_ms: self.version.parts().time_ms,
@@ -65,7 +63,6 @@ impl Entry {
     }
 
     /// The size that counts towards [`ListOf::bytes_max`].
-    #[must_use]
     pub fn bytes(&self) -> usize {
         self.version.as_str().len() + self.id.as_deref().map_or(0, str::len)
     }
@@ -84,7 +81,6 @@ pub struct EntryKey {
 
 impl EntryKey {
     /// Compares two keys in list order.
-    #[must_use]
     pub fn compare(&self, other: &Self, order: Order) -> Ordering {
         let of_ids = order.of((self.time_ms, self.hash).cmp(&(other.time_ms, other.hash)));
         of_ids
@@ -94,7 +90,6 @@ impl EntryKey {
 
     /// Encodes the key as a URL-safe cursor: the order (u8), the time (u64, big-endian), the hash
     /// and the meter, in base64url.
-    #[must_use]
     pub fn cursor(&self, order: Order) -> String {
         let meter = self.meter.as_deref().unwrap_or_default().as_bytes();
         let time = self.time_ms.to_be_bytes();
@@ -102,7 +97,6 @@ impl EntryKey {
     }
 
     /// Decodes a [cursor](Self::cursor); `None` if it is malformed or was made for the other order.
-    #[must_use]
     pub fn of_cursor(cursor: &str, order: Order) -> Option<Self> {
         let bytes = BASE64URL_NOPAD.decode(cursor.as_bytes()).ok()?;
         let (time, rest) = bytes.strip_prefix(&[order as u8])?.split_first_chunk()?;
@@ -140,7 +134,6 @@ pub struct ListOf {
 impl ListOf {
     /// The query to send to each of `partitions` partitions. Ids are spread evenly, so with a
     /// margin of four standard deviations the merged page is rarely short.
-    #[must_use]
     pub fn for_each_of(&self, partitions: usize) -> Self {
         let mean = self.limit.div_ceil(partitions);
         Self {
@@ -162,13 +155,11 @@ pub struct EntryPage {
 
 impl EntryPage {
     /// Whether the page is empty and no page follows.
-    #[must_use]
     pub fn is_blank(&self) -> bool {
         self.entries.is_empty() && self.end.is_none()
     }
 
     /// Merges the pages of several partitions.
-    #[must_use]
     pub fn merge(mut pages: Vec<Self>, order: Order) -> Self {
         if pages.len() == 1 {
             return pages.pop().unwrap_or_default();

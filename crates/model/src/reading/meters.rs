@@ -46,7 +46,6 @@ impl Aggregate {
     pub const ALL: &[Self] = Self::VARIANTS;
 
     /// The name used in the API.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Sum => "sum",
@@ -59,20 +58,12 @@ impl Aggregate {
     }
 
     /// Whether the aggregate adds values, rather than choosing one.
-    #[must_use]
     pub fn adds(self) -> bool {
         matches!(self, Self::Sum | Self::Count | Self::Digest)
     }
 
-    /// Whether the aggregate is computed from hashes, which counters of release 0.5 cannot do.
-    #[must_use]
-    pub fn is_hashed(self) -> bool {
-        matches!(self, Self::Distinct | Self::Digest)
-    }
-
     /// Merges two cells.
     #[inline]
-    #[must_use]
     pub fn merge(self, one: Cell, other: Cell) -> Cell {
         match (one, other) {
             (Some((_, one)), Some((_, other))) if self == Self::Digest => {
@@ -83,15 +74,9 @@ impl Aggregate {
         }
     }
 
-    /// The former name of [`Self::merge`].
-    #[must_use]
-    pub fn of_both(self, one: Cell, other: Cell) -> Cell {
-        self.merge(one, other)
-    }
-
     /// The total of `cells`; `None` for the maximum or the latest of no values. Distinct counts do
     /// not add up, so their total is taken from an extra cell after the buckets.
-    #[must_use]
+    #[inline]
     pub fn value(self, cells: &[Cell]) -> Option<Decimal> {
         if self == Self::Distinct {
             return Some(cells.last().copied().flatten().unwrap_or_default().1);
@@ -120,7 +105,6 @@ pub enum TenantSpan {
 
 impl TenantSpan {
     /// Whether the span contains the tenant `name`.
-    #[must_use]
     pub fn has(&self, name: &str) -> bool {
         match self {
             Self::One(tenant) => name == tenant.as_str(),
@@ -129,7 +113,6 @@ impl TenantSpan {
     }
 
     /// An inclusive lower bound of the span's names.
-    #[must_use]
     pub fn start(&self) -> &str {
         match self {
             Self::One(tenant) => tenant.as_str(),
@@ -153,7 +136,6 @@ pub struct PageEnd {
 
 impl PageEnd {
     /// The end after all groups of a tenant.
-    #[must_use]
     pub fn after(tenant: TenantName) -> Self {
         Self {
             tenant,
@@ -168,7 +150,6 @@ impl PageEnd {
 
     /// Encodes a URL-safe cursor: the tenant and the dimensions, separated by zero bytes, in
     /// base64url.
-    #[must_use]
     pub fn cursor(&self) -> String {
         let texts = self.group.iter().flatten().flat_map(|text| ["\0", text]);
         BASE64URL_NOPAD
@@ -176,7 +157,6 @@ impl PageEnd {
     }
 
     /// Decodes a [cursor](Self::cursor).
-    #[must_use]
     pub fn of_cursor(cursor: &str) -> Option<Self> {
         let text = String::from_utf8(BASE64URL_NOPAD.decode(cursor.as_bytes()).ok()?).ok()?;
         let mut parts = text.split('\0');
@@ -194,10 +174,10 @@ pub struct DistinctOf {
     pub name: String,
     /// Maximum number of [members](crate::ValueSet) in one partition's page.
     pub members_max: usize,
+    /// Whether the store has the only partition, so that its values join no others.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_whole: bool,
 }
-
-/// The former name of [`MeterPageQuery`].
-pub type PageOf = MeterPageQuery;
 
 /// A query for a page of the tenants that have a meter, with their buckets and groups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -225,14 +205,13 @@ pub struct MeterPageQuery {
     /// The requested maximum numbers of tenants and groups. [`Self::limits()`] clamps them.
     pub limits: (usize, usize),
     /// Allows a store to omit the groups that are not among a tenant's `top` greatest, with ties in
-    /// key order. Only right with one partition. Release 0.7 ignores this, and omits nothing.
+    /// key order. Only right with one partition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub top: Option<usize>,
 }
 
 impl MeterPageQuery {
     /// A query for the sums of all time, of no tenant yet.
-    #[must_use]
     pub fn sums(meter: &str, by: &[String], filter: &BTreeMap<String, BTreeSet<String>>) -> Self {
         Self {
             tenants: Vec::new(),
@@ -251,15 +230,19 @@ impl MeterPageQuery {
 
     /// Maximum number of [members](crate::ValueSet) in one partition's page; 0 unless the query is
     /// a distinct count.
-    #[must_use]
     pub fn members_max(&self) -> usize {
         self.distinct
             .as_ref()
             .map_or(0, |of| of.members_max.min(DISTINCT_PAIRS_MAX))
     }
 
+    /// Whether a store may answer with [counts](crate::ValueSet::counted) instead of values.
+    pub fn allows_counts(&self) -> bool {
+        let is_whole = self.distinct.as_ref().is_some_and(|of| of.is_whole);
+        is_whole && self.by.is_empty() && matches!(self.tenants[..], [TenantSpan::One(_)])
+    }
+
     /// Where each bucket begins and where the last one ends, in Unix milliseconds.
-    #[must_use]
     pub fn boundaries_ms(&self) -> Vec<u64> {
         let quarters = self.period.boundaries();
         if self.instants_ms.len() == quarters.len() && self.instants_ms.is_sorted() {
@@ -270,7 +253,6 @@ impl MeterPageQuery {
     }
 
     /// An inclusive lower bound of the page's tenant names within `span`.
-    #[must_use]
     pub fn start_in<'a>(&'a self, span: &'a TenantSpan) -> &'a str {
         span.start()
             .max(self.after.as_ref().map_or("", |end| end.tenant.as_str()))
@@ -278,7 +260,6 @@ impl MeterPageQuery {
 
     /// The effective maximum numbers of tenants and groups: at least one of each, and within
     /// [`METER_CELLS_MAX`].
-    #[must_use]
     pub fn limits(&self) -> (usize, usize) {
         let (rows, (tenants, groups)) = (METER_CELLS_MAX / self.period.buckets(), self.limits);
         let tenants = tenants.clamp(1, if self.by.is_empty() { rows } else { rows / 2 });

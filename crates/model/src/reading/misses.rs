@@ -77,7 +77,6 @@ pub struct MissedReading {
 
 impl MissedReading {
     /// The conflict that the miss is, if any.
-    #[must_use]
     pub fn conflict(&self) -> Option<Conflict> {
         let is_correction = || self.group.parts().is_some_and(VersionParts::is_correction);
         match self.miss {
@@ -92,7 +91,6 @@ impl MissedReading {
 impl VersionParts<'_> {
     /// Whether the version is meant to replace what counts. A sweep is not: it posts zeros without
     /// dimensions, and is meant to lose to a settlement.
-    #[must_use]
     pub fn is_correction(self) -> bool {
         let is_blank = || {
             let is_zero = |(_, value)| value == Decimal::default();

@@ -12,7 +12,10 @@
 pub(crate) mod decimal;
 pub(crate) mod digest;
 pub(crate) mod distinct;
+pub(crate) mod draft;
+pub(crate) mod group_cells;
 pub(crate) mod list;
+pub(crate) mod marks;
 pub(crate) mod meters;
 pub(crate) mod misses;
 pub(crate) mod page;
@@ -27,7 +30,8 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use thiserror::Error;
 
-use crate::{Decimal, Quarter};
+use self::draft::{VersionDraft, sort_by_name};
+use crate::{Amount, Decimal, Quarter};
 
 /// Maximum number of values in a reading.
 pub const VALUES_MAX: usize = 16;
@@ -76,16 +80,23 @@ pub enum ReadingError {
 ///
 /// # Errors
 /// [`ReadingError::Name`].
+#[inline]
 pub fn check_meter_name(name: &str) -> Result<(), ReadingError> {
-    let is_reserved =
-        |character: char| character.is_control() || matches!(character, ',' | ':' | '/' | '=');
+    /// Whether a byte is an ASCII character that is not reserved.
+    const IS_PLAIN: [bool; 256] = {
+        let (mut table, mut byte) = ([false; 256], 0_u8);
+        while byte.is_ascii() {
+            table[byte as usize] = !is_reserved(byte as char);
+            byte += 1;
+        }
+        table
+    };
+    const fn is_reserved(character: char) -> bool {
+        matches!(character, '\0'..' ' | '\x7f'..='\u{9f}' | ',' | ':' | '/' | '=')
+    }
     let fits = (1..=METER_NAME_BYTES_MAX).contains(&name.len()) && !matches!(name, "." | "..");
-    let is_plain = name
-        .bytes()
-        .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    (fits && (is_plain || !name.contains(is_reserved)))
-        .then_some(())
-        .ok_or(ReadingError::Name)
+    let is_plain = || (name.bytes()).fold(true, |all, byte| all & IS_PLAIN[usize::from(byte)]);
+    (fits && (is_plain() || !name.contains(is_reserved))).ok_or(ReadingError::Name)
 }
 
 /// Checks the text of a dimension. An empty text is valid, and means that the dimension is absent.
@@ -94,7 +105,7 @@ pub fn check_meter_name(name: &str) -> Result<(), ReadingError> {
 /// [`ReadingError::Dimension`].
 pub fn check_dimension(text: &str) -> Result<(), ReadingError> {
     let fits = text.len() <= DIMENSION_BYTES_MAX && !text.contains('\0');
-    fits.then_some(()).ok_or(ReadingError::Dimension)
+    fits.ok_or(ReadingError::Dimension)
 }
 
 /// A reading's revision, time, values and dimensions, held as canonical text; cheap to clone.
@@ -115,7 +126,6 @@ pub struct Labels<'v> {
 impl<'v> Labels<'v> {
     /// Splits [`VersionParts::labels`]. Parts that a malformed text lacks are empty.
     #[inline]
-    #[must_use]
     pub fn of(text: &'v str) -> Self {
         let (meters, rest) = split_at(text, b'/').unwrap_or_default();
         let (names, texts) = split_at(rest, b'/').unwrap_or_default();
@@ -128,14 +138,12 @@ impl<'v> Labels<'v> {
 
     /// The meter and dimension names at the start of `text`: `meters/names`. Empty for a void.
     #[inline]
-    #[must_use]
     pub fn shape_of(text: &str) -> &str {
         let Labels { meters, names, .. } = Labels::of(text);
         shape_in(text, meters, names)
     }
 
     /// The dimension with this name; empty if there is none.
-    #[must_use]
     pub fn dimension(self, name: &str) -> &'v str {
         let mut all = names_in(self.names).zip(texts_in(self.texts));
         all.find(|&(candidate, _)| candidate == name)
@@ -168,7 +176,6 @@ pub struct VersionParts<'v> {
 
 impl Version {
     /// The version that takes an id out of all meters.
-    #[must_use]
     pub fn void() -> Self {
         Self(Arc::default())
     }
@@ -182,37 +189,19 @@ impl Version {
         values: &mut [(impl AsRef<str>, Decimal)],
         dimensions: &mut [(impl AsRef<str>, impl AsRef<str>)],
     ) -> Result<Self, ReadingError> {
-        sort_by_name(values)?;
-        sort_by_name(dimensions)?;
-        let dimensions = dimensions
-            .iter()
-            .map(|(name, text)| (name.as_ref(), text.as_ref()));
-        let dimensions = dimensions.filter(|(_, text)| !text.is_empty());
-        let is_in_time = time_ms / 1_000 < Quarter::LAST.start_seconds() as u64;
-        if !(1..=VALUES_MAX).contains(&values.len()) {
-            return Err(ReadingError::Values);
-        } else if dimensions.clone().count() > DIMENSIONS_MAX {
-            return Err(ReadingError::Dimensions);
-        } else if revision > REVISION_MAX
-            || !is_in_time
-            || !values.iter().all(|(_, value)| value.is_value())
-        {
-            return Err(ReadingError::Range);
-        }
-        let mut text = String::with_capacity(512);
-        push_names(&mut text, values.iter().map(|(name, _)| name.as_ref()));
-        push_names(&mut text, dimensions.clone().map(|(name, _)| name));
-        for (_, dimension) in dimensions {
-            check_dimension(dimension)?;
-            push_text(&mut text, dimension);
-        }
-        let values = values.iter().map(|(_, value)| *value);
-        Ok(Self::with_numbers(text, revision, time_ms, values))
+        check_and_sort(values)?;
+        check_and_sort(dimensions)?;
+        let values = (values.iter()).map(|(name, value)| (name.as_ref(), Amount::from(*value)));
+        let mut values = SmallVec::<_, 8>::from_iter(values);
+        let texts = (dimensions.iter()).map(|(name, text)| (name.as_ref(), text.as_ref()));
+        let texts = texts.filter(|(_, text)| !text.is_empty());
+        let mut texts = SmallVec::<_, DIMENSIONS_MAX>::from_iter(texts);
+        texts.iter().try_for_each(|(_, it)| check_dimension(it))?;
+        Ok(VersionDraft::new((revision, time_ms), &mut values, &mut texts)?.to_version())
     }
 
     /// Reassembles a valid version from its [parts](Self::parts), without validation. Invalid parts
     /// do not cause a panic.
-    #[must_use]
     pub fn from_parts(
         labels: &str,
         revision: u64,
@@ -224,12 +213,11 @@ impl Version {
         }
         let mut text = String::with_capacity(labels.len() + 64);
         text.push_str(labels);
-        Self::with_numbers(text, revision, time_ms, values)
+        Self::with_numbers(&mut text, revision, time_ms, values)
     }
 
     /// Like [`Self::from_parts`], with the labels split into the
     /// [shape](VersionParts::shape) and the texts of the dimensions.
-    #[must_use]
     pub fn from_shape(
         (shape, texts): (&str, &str),
         revision: u64,
@@ -241,34 +229,49 @@ impl Version {
         }
         let mut text = String::with_capacity(shape.len() + texts.len() + 64);
         text.extend([shape, "/", texts]);
-        Self::with_numbers(text, revision, time_ms, values)
+        Self::with_numbers(&mut text, revision, time_ms, values)
+    }
+
+    /// Like [`Self::from_shape`] and then [`Self::only_in`], with one allocation instead of four.
+    /// `text` is a buffer.
+    pub fn from_shape_in(
+        (shape, texts): (&str, &str),
+        (revision, time_ms): (u64, u64),
+        values: impl Iterator<Item = Decimal>,
+        is_kept: impl Fn(&str) -> bool,
+        text: &mut String,
+    ) -> Option<Self> {
+        let (meters, names) = split_at(shape, b'/')?;
+        let all = names_in(meters).zip(values);
+        let kept = SmallVec::<_, 4>::from_iter(all.filter(|(meter, _)| is_kept(meter)));
+        kept.first()?;
+        text.clear();
+        push_names(text, kept.iter().map(|(meter, _)| *meter));
+        text.extend([names, "/", texts]);
+        let values = kept.iter().map(|(_, value)| *value);
+        Some(Self::with_numbers(text, revision, time_ms, values))
     }
 
     fn with_numbers(
-        mut text: String,
+        text: &mut String,
         revision: u64,
         time_ms: u64,
         values: impl Iterator<Item = Decimal>,
     ) -> Self {
-        let mut digits = itoa::Buffer::new();
-        for (separator, number) in [('/', revision), (',', time_ms)] {
-            text.push(separator);
-            text.push_str(digits.format(number));
-        }
+        push_rank(text, revision, time_ms);
         for value in values {
             text.push(',');
-            let _ = value.write_to(&mut text);
+            let _ = value.write_to(text);
         }
-        Self(text.into())
+        Self(text.as_str().into())
     }
 
     /// What is kept of an expired version: its meters and its revision. With the time 0, a stub
     /// sorts before every retry, but after a void and after every greater revision.
-    #[must_use]
     pub fn stub(&self) -> Self {
         Self::stub_of(
             self.parts().revision,
-            &SmallVec::<[_; 8]>::from_iter(self.meters()),
+            &SmallVec::<_, 8>::from_iter(self.meters()),
         )
     }
 
@@ -277,14 +280,13 @@ impl Version {
         let mut text = String::with_capacity(64);
         push_names(&mut text, meters.iter().copied());
         text.push('/');
-        Self::with_numbers(text, revision, 0, meters.iter().map(|_| Decimal::ZERO))
+        Self::with_numbers(&mut text, revision, 0, meters.iter().map(|_| Decimal::ZERO))
     }
 
     /// Keeps only the meters that satisfy `is_kept`; `None` if no meter does.
-    #[must_use]
     pub fn only_in(&self, is_kept: impl Fn(&str) -> bool) -> Option<Self> {
         let (meters, rest) = split_at(&self.0, b'/')?;
-        let kept: SmallVec<[bool; VALUES_MAX]> = names_in(meters).map(is_kept).collect();
+        let kept: SmallVec<bool, VALUES_MAX> = names_in(meters).map(is_kept).collect();
         kept.contains(&true).then_some(())?;
         if !kept.contains(&false) {
             return Some(self.clone());
@@ -309,14 +311,13 @@ impl Version {
     }
 
     /// Parses the output of [`Self::as_str`]; `None` for any other text.
-    #[must_use]
     pub fn read(text: &str) -> Option<Self> {
         if text.is_empty() {
             return Some(Self::void());
         }
         let parts = VersionParts::of(text)?;
-        let mut values = SmallVec::<[_; 4]>::from_iter(parts.values());
-        let mut dimensions = SmallVec::<[_; 4]>::from_iter(parts.dimensions());
+        let mut values = SmallVec::<_, 4>::from_iter(parts.values());
+        let mut dimensions = SmallVec::<_, 4>::from_iter(parts.dimensions());
         let again = Self::new(
             (parts.revision, parts.time_ms),
             &mut values,
@@ -327,19 +328,16 @@ impl Version {
 
     /// Like [`Self::read`], but without validation, for text that a checksum has verified. Invalid
     /// text does not cause a panic.
-    #[must_use]
     pub fn trusted(text: &str) -> Self {
         Self(text.into())
     }
 
     /// The canonical text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// Whether the version is a void.
-    #[must_use]
     pub fn is_void(&self) -> bool {
         self.0.is_empty()
     }
@@ -351,21 +349,28 @@ impl Version {
     }
 
     /// Splits the version into its parts.
-    #[must_use]
     pub fn parts(&self) -> VersionParts<'_> {
         VersionParts::of(&self.0).unwrap_or_default()
     }
 }
 
-fn sort_by_name<T>(named: &mut [(impl AsRef<str>, T)]) -> Result<(), ReadingError> {
-    named
-        .iter()
-        .try_for_each(|(name, _)| check_meter_name(name.as_ref()))?;
-    named.sort_unstable_by(|(one, _), (other, _)| one.as_ref().cmp(other.as_ref()));
-    let differ = named.is_sorted_by(|(one, _), (next, _)| one.as_ref() < next.as_ref());
-    differ.then_some(()).ok_or(ReadingError::Repeated)
+fn check_and_sort<T>(named: &mut [(impl AsRef<str>, T)]) -> Result<(), ReadingError> {
+    (named.iter()).try_for_each(|(name, _)| check_meter_name(name.as_ref()))?;
+    sort_by_name(named)
 }
 
+#[inline]
+fn push_rank(text: &mut String, revision: u64, time_ms: u64) {
+    let mut digits = itoa::Buffer::new();
+    match revision {
+        0 => text.push_str("/0"),
+        _ => text.extend(["/", digits.format(revision)]),
+    }
+    text.push(',');
+    text.push_str(digits.format(time_ms));
+}
+
+#[inline]
 fn push_names<'n>(text: &mut String, names: impl Iterator<Item = &'n str>) {
     for (at, name) in names.enumerate() {
         if at > 0 {
@@ -420,7 +425,6 @@ pub fn texts_in(mut texts: &str) -> impl Iterator<Item = &str> + Clone {
 
 impl<'v> VersionParts<'v> {
     /// Splits the text of a [`Version`]; `None` for a void.
-    #[must_use]
     pub fn of(text: &'v str) -> Option<Self> {
         let end = text.bytes().rposition(|byte| byte == b'/')?;
         let (labels, numbers) = (text.get(..end)?, text.get(end + 1..)?);
@@ -444,15 +448,20 @@ impl<'v> VersionParts<'v> {
 
     /// The meter and dimension names: `meters/names`. Empty for a void.
     #[inline]
-    #[must_use]
     pub fn shape(self) -> &'v str {
         shape_in(self.labels, self.meters, self.names)
     }
 
     /// The meters with their values, sorted by meter.
+    #[inline]
     pub fn values(self) -> impl Iterator<Item = (&'v str, Decimal)> {
-        let values = names_in(self.values).map(|text| Decimal::value(text).unwrap_or_default());
-        names_in(self.meters).zip(values)
+        names_in(self.meters).zip(self.amounts())
+    }
+
+    /// The values alone, sorted by meter.
+    #[inline]
+    pub fn amounts(self) -> impl Iterator<Item = Decimal> {
+        names_in(self.values).map(|text| Decimal::value(text).unwrap_or_default())
     }
 
     /// The meters with their unparsed values, sorted by meter.
@@ -461,7 +470,6 @@ impl<'v> VersionParts<'v> {
     }
 
     /// Whether the version exceeds the limits of release 0.4.
-    #[must_use]
     pub fn exceeds_former_limits(self) -> bool {
         texts_in(self.texts).any(|text| text.len() > FORMER_DIMENSION_BYTES_MAX)
             || !self
@@ -470,7 +478,6 @@ impl<'v> VersionParts<'v> {
     }
 
     /// The value for `meter`, if any.
-    #[must_use]
     pub fn value(self, meter: &str) -> Option<Decimal> {
         let at = names_in(self.meters).position(|name| name == meter)?;
         Decimal::value(names_in(self.values).nth(at)?).ok()
@@ -482,14 +489,12 @@ impl<'v> VersionParts<'v> {
     }
 
     /// The quarter-hour that contains the version's time.
-    #[must_use]
     pub fn quarter(self) -> Quarter {
         Quarter::of_ms(self.time_ms)
     }
 
     /// Whether both versions have the same revision and share a meter, but differ in values or
     /// dimensions.
-    #[must_use]
     pub fn contradicts(self, other: Self) -> bool {
         let content = |parts: Self| (parts.meters, parts.values, parts.names, parts.texts);
         let is_shared = |meter| names_in(other.meters).any(|name| name == meter);
@@ -568,6 +573,11 @@ pub(crate) mod tests {
         for meters in ["a", "b", "c", "ab", "ac", "bc", "abc"] {
             let is_kept = |meter: &str| meters.contains(meter);
             assert_eq!(with("abc").only_in(is_kept), Some(with(meters)));
+            let (whole, buffer) = (with("abc"), &mut "stale".to_owned());
+            let (parts, values) = (whole.parts(), [-1, 20, 0].map(Decimal::from).into_iter());
+            let labels = (parts.shape(), parts.texts);
+            let built = Version::from_shape_in(labels, (3, 7), values, is_kept, buffer);
+            assert_eq!(built, Some(with(meters)));
             assert_eq!(
                 with("abc").stub().only_in(is_kept),
                 Some(with(meters).stub())
@@ -575,6 +585,14 @@ pub(crate) mod tests {
         }
         assert_eq!(with("abc").only_in(|_| false), None);
         assert_eq!(Version::void().only_in(|_| true), None);
+    }
+
+    #[test]
+    fn a_name_has_any_character_but_controls_and_separators() {
+        for character in '\0'..='\u{2ff}' {
+            let is_valid = !character.is_control() && !",:/=".contains(character);
+            assert_eq!(check_meter_name(&format!("a{character}")).is_ok(), is_valid);
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::distinct::{DISTINCT_BATCH_MAX, DISTINCT_PAIRS_MAX, Member, ValueSet};
+use super::group_cells::{GroupCells, split_group_key};
 use super::meters::{Aggregate, Cell, GroupKey, MeterPageQuery, PageEnd};
 use crate::{Decimal, TenantName};
 
@@ -18,7 +19,7 @@ pub struct TenantCells {
     /// not on this page.
     pub buckets: Vec<Cell>,
     /// The groups that have a reading in the period, ascending.
-    pub groups: Vec<(GroupKey, Vec<Cell>)>,
+    pub groups: GroupCells,
     /// For a distinct count, the values. The cells are then valid only after
     /// [`MeterPage::count_values`].
     #[serde(default, skip_serializing_if = "ValueSet::is_empty")]
@@ -65,6 +66,11 @@ impl TenantCells {
         fit
     }
 
+    /// The key of the last of the first `groups` groups, which must exist.
+    fn key_of_last(&self, groups: usize) -> Option<GroupKey> {
+        Some(split_group_key(self.groups.key(groups.checked_sub(1)?)))
+    }
+
     fn keep_groups(&mut self, kept: usize) {
         if kept < self.groups.len() {
             self.groups.truncate(kept);
@@ -72,21 +78,26 @@ impl TenantCells {
         }
     }
 
-    /// Merges in the same tenant's cells from another partition.
-    fn add(&mut self, other: Self, aggregate: Aggregate) -> Fit {
+    /// Merges in the same tenant's cells from another partition, or of other times.
+    pub fn add(&mut self, other: Self, aggregate: Aggregate) -> Fit {
         aggregate.add_to(&mut self.buckets, &other.buckets);
-        let sides = [std::mem::take(&mut self.groups), other.groups]
-            .into_iter()
-            .enumerate();
-        let mut all = Vec::from_iter(
-            sides.flat_map(|(side, groups)| groups.into_iter().map(move |group| (group, side))),
-        );
-        all.sort_by(|((one, _), _), ((other, _), _)| one.cmp(other));
+        let sides = [std::mem::take(&mut self.groups), other.groups];
         let mut new_indexes = [Vec::new(), Vec::new()];
-        for ((key, cells), side) in all {
-            match self.groups.last_mut() {
-                Some((last, kept)) if *last == key => aggregate.add_to(kept, &cells),
-                _ => self.groups.push((key, cells)),
+        loop {
+            // Each side's next group is the first that has no new index.
+            let next = [0, 1].map(|side| (side, new_indexes[side].len()));
+            let left = next
+                .into_iter()
+                .filter(|&(side, at)| at < sides[side].len());
+            let Some((side, at)) = left.min_by_key(|&(side, at)| sides[side].key(at)) else {
+                break;
+            };
+            let (key, cells) = (sides[side].key(at), sides[side].cells(at));
+            match self.groups.len().checked_sub(1) {
+                Some(last) if self.groups.key(last) == key => {
+                    aggregate.add_to(self.groups.cells_mut(last), cells);
+                }
+                _ => self.groups.push(key, cells.iter().copied()),
             }
             new_indexes[side].push(self.groups.len() - 1);
         }
@@ -149,11 +160,8 @@ impl MeterPage {
                 self.too_large = self.end.is_none().then_some(tenant);
             }
             Some((tenant, _)) => {
-                let last = self
-                    .tenants
-                    .get(&tenant)
-                    .and_then(|cells| cells.groups.last());
-                let group = last.map(|(key, _)| key.clone());
+                let last = |cells: &TenantCells| cells.key_of_last(cells.groups.len());
+                let group = self.tenants.get(&tenant).and_then(last);
                 self.end_at(PageEnd { tenant, group });
             }
             None => {}
@@ -169,11 +177,12 @@ impl MeterPage {
         } in self.tenants.values_mut()
         {
             let counts = std::mem::take(values).counts(buckets.len(), groups.len());
-            let rows = groups.iter_mut().map(|(_, cells)| cells).chain([buckets]);
-            for (cells, counts) in rows.zip(counts) {
-                let cell = |count: i64| (count > 0).then(|| (0, count.into()));
-                *cells = counts.into_iter().map(cell).collect();
+            let cell = |count: i64| (count > 0).then(|| (0, count.into()));
+            let mut rows = counts.into_iter().map(|row| row.into_iter().map(cell));
+            for ((key, _), cells) in std::mem::take(groups).iter().zip(&mut rows) {
+                groups.push(key, cells);
             }
+            *buckets = rows.flatten().collect();
         }
     }
 
@@ -181,14 +190,16 @@ impl MeterPage {
     pub fn truncate(&mut self, (tenants_max, mut groups_left): (usize, usize)) {
         let mut each = self.tenants.iter().zip(1..);
         let end = each.find_map(|((tenant, cells), number)| {
-            let last = cells.groups.get(groups_left.saturating_sub(1));
-            let group = last.filter(|_| cells.groups.len() > groups_left);
+            let is_cut = cells.groups.len() > groups_left;
+            let group = is_cut
+                .then(|| cells.key_of_last(groups_left.max(1)))
+                .flatten();
             groups_left = groups_left.saturating_sub(cells.groups.len());
             let is_full =
                 (number >= tenants_max || groups_left == 0) && number < self.tenants.len();
             (group.is_some() || is_full).then(|| PageEnd {
                 tenant: tenant.clone(),
-                group: group.map(|(key, _)| key.clone()),
+                group,
             })
         });
         end.into_iter().for_each(|end| self.end_at(end));
@@ -221,7 +232,9 @@ impl MeterPage {
         }
         self.tenants.retain(|tenant, _| *tenant <= end.tenant);
         if let (Some(cells), Some(last)) = (self.tenants.get_mut(&end.tenant), &end.group) {
-            cells.keep_groups(cells.groups.partition_point(|(key, _)| key <= last));
+            let last = last.join("\0");
+            let found = cells.groups.binary_search_by(|key| key.cmp(&last));
+            cells.keep_groups(found.map_or_else(|next| next, |at| at + 1));
         }
         self.end = Some(end);
     }

@@ -27,8 +27,7 @@ pub enum MeterQuestion {
     Names(TenantName),
     /// For [`MeterAnswer::versions`].
     Versions(TenantName, ItemHash),
-    /// For [`MeterAnswer::page`], with [`MeterPageQuery::instants_ms`]. Release 0.4 would silently
-    /// ignore that field, but rejects this separate variant.
+    /// For [`MeterAnswer::page`], with [`MeterPageQuery::instants_ms`].
     PageBetween(Box<MeterPageQuery>),
     /// For [`MeterAnswer::list`].
     List(Box<ListOf>),
@@ -54,7 +53,6 @@ impl From<MeterPageQuery> for MeterQuestion {
 
 impl MeterQuestion {
     /// The page query, if the question asks for a page of a meter.
-    #[must_use]
     pub fn page(&self) -> Option<&MeterPageQuery> {
         match self {
             Self::Page(asked) | Self::PageBetween(asked) => Some(asked),
@@ -68,7 +66,6 @@ impl MeterQuestion {
     }
 
     /// The tenant, if the question is about exactly one.
-    #[must_use]
     pub fn tenant(&self) -> Option<&TenantName> {
         match self {
             Self::Names(tenant) | Self::Versions(tenant, _) | Self::ById(tenant, _) => Some(tenant),
@@ -83,7 +80,6 @@ impl MeterQuestion {
     }
 
     /// Whether the question has a period that begins before `horizon`, and so has no answer.
-    #[must_use]
     pub fn begins_before(&self, horizon: Horizon) -> bool {
         match self {
             _ if horizon.is_none() => false,
@@ -98,28 +94,11 @@ impl MeterQuestion {
     }
 
     /// Whether the answer may have megabytes of distinct values.
-    #[must_use]
     pub fn is_large(&self) -> bool {
         self.page()
             .is_some_and(|asked| asked.members_max() > DISTINCT_PAIRS_SMALL)
     }
-
-    /// Whether the question is unknown to release 0.4.
-    #[must_use]
-    pub fn is_extended(&self) -> bool {
-        match self {
-            Self::PageBetween(_)
-            | Self::List(_)
-            | Self::NamesIn(_)
-            | Self::ById(..)
-            | Self::Totals(_) => true,
-            Self::Page(_) | Self::Names(_) | Self::Versions(..) => false,
-        }
-    }
 }
-
-/// The former name of [`MeterAnswer`].
-pub type Metered = MeterAnswer;
 
 /// The answer to a [`MeterQuestion`]. Fields that were not requested are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,8 +116,7 @@ pub struct MeterAnswer {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub by_id: BTreeMap<ItemHash, Option<Versions>>,
     /// The totals, in the order of [`TotalsOf::scopes`]. A total that is `None` or missing must be
-    /// read as a page: its period has expired, the store keeps no running total for it, or the
-    /// counter runs release 0.7.
+    /// read as a page: its period has expired, or the store keeps no running total for it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub totals: Vec<Option<Decimal>>,
     /// The expired meters of the requested ids, which `versions` and `by_id` leave out.
@@ -160,7 +138,6 @@ pub struct MeterAnswer {
 impl MeterAnswer {
     /// Merges the answers of several partitions. The list has all entries up to the earliest page
     /// end.
-    #[must_use]
     pub fn sum(mut answers: Vec<Self>, question: &MeterQuestion) -> Self {
         // Merge all lists at once: pairwise merging would sort the first lists repeatedly.
         let lists = Vec::from_iter(

@@ -25,7 +25,6 @@ pub enum LimitMeasure {
 /// One total of a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Scope {
     /// The meter.
     pub meter: String,
@@ -39,7 +38,6 @@ pub struct Scope {
 
 /// Why a reading does not count in a total.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Mismatch<'s> {
     /// The reading has no amount for this meter.
     #[error("it has no value for the meter {0:?}")]
@@ -57,7 +55,6 @@ pub enum Mismatch<'s> {
 
 impl Scope {
     /// Creates a scope from its fields.
-    #[must_use]
     pub fn new(
         meter: String,
         measure: LimitMeasure,
@@ -73,7 +70,6 @@ impl Scope {
     }
 
     /// Whether the total is a distinct count.
-    #[must_use]
     pub fn is_distinct(&self) -> bool {
         matches!(self.measure, LimitMeasure::Distinct(_))
     }
@@ -104,7 +100,6 @@ impl Scope {
 
     /// For a distinct count in which `reading` counts: the number of readings with the same value.
     /// The value is new if that total is 0.
-    #[must_use]
     pub fn occurrences(&self, reading: VersionParts<'_>) -> Option<Self> {
         let LimitMeasure::Distinct(name) = &self.measure else {
             return None;
@@ -122,7 +117,6 @@ impl Scope {
 
 /// Asks for some totals and some ids of a tenant, all from the same commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TotalsOf {
     /// The tenant.
     pub tenant: TenantName,
@@ -134,7 +128,6 @@ pub struct TotalsOf {
 
 impl TotalsOf {
     /// Creates a question from its fields.
-    #[must_use]
     pub fn new(tenant: TenantName, scopes: Vec<Arc<Scope>>, ids: BTreeSet<ItemHash>) -> Self {
         Self {
             tenant,

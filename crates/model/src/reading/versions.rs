@@ -78,9 +78,8 @@ impl Winners {
 
 impl Versions {
     /// The versions, ascending.
-    #[must_use]
-    pub fn all(&self) -> SmallVec<[&Version; 1]> {
-        let mut all = SmallVec::<[_; 1]>::from_iter(self.unordered());
+    pub fn all(&self) -> SmallVec<&Version, 1> {
+        let mut all = SmallVec::<_, 1>::from_iter(self.unordered());
         // Comparing two versions parses both. The start of the order decides most comparisons.
         all.sort_by_cached_key(|&version| {
             let parts = version.parts();
@@ -116,7 +115,6 @@ impl Versions {
     }
 
     /// Whether `version` is one of the kept versions.
-    #[must_use]
     pub fn has(&self, version: &Version) -> bool {
         match &self.0 {
             Known::Nothing => false,
@@ -134,13 +132,11 @@ impl Versions {
     }
 
     /// Whether there is no version, not even a void.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         matches!(self.0, Known::Nothing)
     }
 
     /// Whether the id is voided.
-    #[must_use]
     pub fn is_void(&self) -> bool {
         matches!(&self.0, Known::One(only) if only.is_void())
     }
@@ -158,7 +154,6 @@ impl Versions {
     }
 
     /// The version that counts in `meter`. Unlike [`Self::counting`], it visits no other meters.
-    #[must_use]
     pub fn in_meter(&self, meter: &str) -> Option<&Version> {
         match &self.0 {
             Known::Nothing => None,
@@ -173,14 +168,12 @@ impl Versions {
     }
 
     /// Whether adding `version` would change the state.
-    #[must_use]
     pub fn yields_to(&self, version: &Version) -> bool {
         let wins = |meter| self.yields_in(meter, version);
         self.is_empty() || !self.is_void() && (version.is_void() || version.meters().any(wins))
     }
 
     /// Like [`Self::yields_to`], but expired versions differ only in their meters and revisions.
-    #[must_use]
     pub fn yields_to_at(&self, version: &Version, horizon: Horizon) -> bool {
         if !horizon.expires(version) {
             return self.yields_to(version);
@@ -218,7 +211,6 @@ impl Versions {
     }
 
     /// Separates the expired meters from the others, for a lookup.
-    #[must_use]
     pub fn split_expired(&self, horizon: Horizon) -> (Self, ExpiredRevisions) {
         if !self.unordered().any(|version| horizon.expires(version)) {
             return (self.clone(), ExpiredRevisions::new());
@@ -230,14 +222,7 @@ impl Versions {
     }
 
     /// Whether `version` [contradicts](super::VersionParts::contradicts) a kept version, which
-    /// suggests a bug in the sender.
-    #[must_use]
-    pub fn is_contradicted_by(&self, version: &Version) -> bool {
-        self.is_contradicted_at(version, Horizon::NONE)
-    }
-
-    /// Like [`Self::is_contradicted_by`], but an expired version contradicts nothing.
-    #[must_use]
+    /// suggests a bug in the sender. An expired version contradicts nothing.
     pub fn is_contradicted_at(&self, version: &Version, horizon: Horizon) -> bool {
         let mut rivals = version.meters().filter_map(|meter| self.in_meter(meter));
         let contradicts = |rival: &Version| {
@@ -255,13 +240,11 @@ impl Versions {
 
     /// Why `version` may not count as sent if it is added now. A different timestamp alone is a
     /// retry, not a conflict.
-    #[must_use]
     pub fn miss(&self, version: &Version) -> Option<Miss> {
         self.miss_at(version, Horizon::NONE)
     }
 
     /// Like [`Self::miss`], but an expired version causes no conflict.
-    #[must_use]
     pub fn miss_at(&self, version: &Version, horizon: Horizon) -> Option<Miss> {
         if horizon.expires(version) {
             return Some(Miss::Expired);
@@ -429,7 +412,11 @@ mod tests {
             (version((1, 5), &[("a", 2)], &[]), true),
             (version((1, 5), &[("a", 1)], &[("d", "x")]), true),
         ] {
-            assert_eq!(known.is_contradicted_by(&repeat), contradicts, "{repeat:?}");
+            assert_eq!(
+                known.is_contradicted_at(&repeat, Horizon::NONE),
+                contradicts,
+                "{repeat:?}"
+            );
         }
     }
 }

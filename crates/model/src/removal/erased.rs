@@ -35,14 +35,12 @@ impl ErasedTenants {
 
     /// Whether a tenant is erased.
     #[inline]
-    #[must_use]
     pub fn contains(&self, tenant: &str) -> bool {
         !self.is_empty() && self.names.contains(tenant)
     }
 
     /// Whether `group` belongs to an erased tenant. The mark itself is never hidden.
     #[inline]
-    #[must_use]
     pub fn hides(&self, group: &GroupName) -> bool {
         !self.is_empty()
             && !matches!(group.kind(), GroupKind::Mark | GroupKind::Horizon)
@@ -50,20 +48,17 @@ impl ErasedTenants {
     }
 
     /// The number of tenants.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.names.len()
     }
 
     /// Whether the set is empty.
     #[inline]
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.names.is_empty()
     }
 
     /// An order-independent hash of the names, for comparing sets.
-    #[must_use]
     pub fn digest(&self) -> u64 {
         self.digest
     }
@@ -101,7 +96,6 @@ fn digest_of(tenant: &TenantName) -> u64 {
 
 impl TenantItems {
     /// The mark that erases a tenant, with one key for each partition.
-    #[must_use]
     pub fn mark(tenant: &TenantName, partitioning: Partitioning) -> Self {
         Self::in_each_partition(GroupName::of_mark(tenant.tenant()), partitioning)
     }

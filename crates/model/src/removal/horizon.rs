@@ -18,28 +18,24 @@ impl Horizon {
     pub const NONE: Self = Self(0);
 
     /// The horizon at an instant in Unix milliseconds.
-    #[must_use]
     pub const fn at_ms(time_ms: u64) -> Self {
         Self(time_ms)
     }
 
     /// The first instant that has not expired, in Unix milliseconds.
     #[inline]
-    #[must_use]
     pub const fn ms(self) -> u64 {
         self.0
     }
 
     /// Whether nothing has expired.
     #[inline]
-    #[must_use]
     pub fn is_none(&self) -> bool {
         *self == Self::NONE
     }
 
     /// Whether `version` has expired. A void never does.
     #[inline]
-    #[must_use]
     pub fn expires(self, version: &Version) -> bool {
         !self.is_none() && !version.is_void() && version.parts().time_ms < self.0
     }
@@ -47,7 +43,6 @@ impl Horizon {
 
 impl TenantItems {
     /// The keys that raise the horizon: like a [mark](Self::mark), one for each partition.
-    #[must_use]
     pub fn horizon(horizon: Horizon, partitioning: Partitioning) -> Self {
         Self::in_each_partition(GroupName::of_horizon(horizon), partitioning)
     }

@@ -13,6 +13,9 @@ pub struct PurgeProgress {
     pub keys_left: u64,
     /// Why the purge stopped early.
     pub problem: Option<String>,
+    /// Whether that problem is a lack of disk space. A counter of 0.10 does not tell.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_space: bool,
     /// Whether a purge of readings has begun since the store was opened, and has not failed.
     #[serde(default)]
     pub readings: bool,
@@ -20,7 +23,6 @@ pub struct PurgeProgress {
 
 impl PurgeProgress {
     /// The state of a purge that could not start, or whose progress is unknown.
-    #[must_use]
     pub fn failed(why: String) -> Self {
         Self {
             problem: Some(why),

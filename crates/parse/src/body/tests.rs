@@ -6,21 +6,22 @@ use proptest::prelude::*;
 use serde::de::MapAccess;
 
 use super::*;
-use crate::event::EventShape;
+use crate::event::EventParser;
 use crate::faults::{Faults, ItemLocation};
-use crate::item::ItemShape;
-use crate::reading::ReadingShape;
-use crate::{Invalid, ReadingRules};
+use crate::item::ItemParser;
+use crate::reading::{ReadingParser, ReadingRules};
+use crate::{BodySpec, Encoding, Invalid};
+use headcount_model::PostKind;
 
 const NOW: i64 = 1_800_000_000;
 
-/// A shape that leaves everything to the general reader.
-struct General<S>(S);
+/// A parser that leaves everything to the general reader.
+struct General<P>(P);
 
-impl<S: Shape> Shape for General<S> {
-    type Fields<'a> = S::Fields<'a>;
+impl<P: ElementParser> ElementParser for General<P> {
+    type Fields<'a> = P::Fields<'a>;
 
-    const EXPECTED: &'static str = S::EXPECTED;
+    const EXPECTED: &'static str = P::EXPECTED;
 
     fn read<'de, A: MapAccess<'de>, const UNPAIRED: bool>(
         &self,
@@ -51,9 +52,9 @@ impl<S: Shape> Shape for General<S> {
 }
 
 /// The result in each format and mode, with the room that was asked for.
-fn outcomes<S: Shape>(
+fn outcomes<P: ElementParser>(
     body: &str,
-    shape: impl Fn() -> S,
+    parser: impl Fn() -> P,
 ) -> Vec<(Result<Items, ParseError>, usize)> {
     let mut outcomes = Vec::new();
     for format in [Format::Json, Format::Ndjson] {
@@ -68,7 +69,8 @@ fn outcomes<S: Shape>(
             } else {
                 Invalid::RefusesAll
             };
-            let collector = Collector::new(shape(), items_max, invalid.into());
+            let spec = BodySpec::new(PostKind::Items, Encoding::Plain(format), items_max);
+            let collector = Collector::new(parser(), &spec, invalid.into());
             outcomes.push((read(format, body.as_bytes(), collector), asked));
         }
     }
@@ -76,19 +78,19 @@ fn outcomes<S: Shape>(
 }
 
 fn assert_same(body: &str) {
-    let items = outcomes(body, || General(ItemShape::new(None)));
-    assert_eq!(outcomes(body, || ItemShape::new(None)), items, "{body}");
-    let events = outcomes(body, || General(EventShape::new(NOW)));
-    assert_eq!(outcomes(body, || EventShape::new(NOW)), events, "{body}");
-    let (layout, mapping) = Default::default();
+    let items = outcomes(body, || General(ItemParser::new(None)));
+    assert_eq!(outcomes(body, || ItemParser::new(None)), items, "{body}");
+    let events = outcomes(body, || General(EventParser::new(NOW)));
+    assert_eq!(outcomes(body, || EventParser::new(NOW)), events, "{body}");
+    let (names, mapping) = Default::default();
     let rules = ReadingRules {
-        layout: &layout,
+        names: &names,
         mapping: &mapping,
         now_ms: 1_000 * NOW as u64,
     };
-    let readings = outcomes(body, || General(ReadingShape::new(rules, false)));
+    let readings = outcomes(body, || General(ReadingParser::new(rules, false)));
     assert_eq!(
-        outcomes(body, || ReadingShape::new(rules, false)),
+        outcomes(body, || ReadingParser::new(rules, false)),
         readings,
         "{body}"
     );
@@ -101,7 +103,11 @@ const USUAL: &str = r#"[{"id":"a-rather-long-é","tenant":"t","time":"2025-05-01
 fn usual_bodies_need_no_general_reader() {
     let taken = |body| {
         let rules = Invalid::RefusesAll.into();
-        read_plain_body(body, &mut Collector::new(EventShape::new(NOW), 9, rules))
+        let spec = BodySpec::new(PostKind::Events, Encoding::Plain(Format::Json), 9);
+        read_plain_body(
+            body,
+            &mut Collector::new(EventParser::new(NOW), &spec, rules),
+        )
     };
     assert_eq!(taken(USUAL), Taken::All);
     assert_eq!(taken(" {\"id\":\"5\",\"tenant\":\"asd\"}\r\n"), Taken::All);

@@ -9,42 +9,29 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::{Attribute, Attributes, CloudEventShape, Fault, Name};
+use super::{Attribute, Attributes, CloudEventParser, Fault, Name};
 use crate::collector::{Collector, RawItem};
 use crate::json::FieldName;
-use crate::{Invalid, ItemError, Items, ParseError, Rules};
-use headcount_model::is_percent_encoded;
+use crate::{BodySpec, Encoding, ItemError, Items, ParseError, Rules};
+use headcount_model::{PostKind, is_percent_encoded};
 
 fn name_of(header: &str) -> Option<Name> {
     header.strip_prefix("ce-").and_then(Name::of)
 }
 
 /// Whether [`parse_binary`] reads the header with this name, which is in lower case.
-#[must_use]
 pub fn is_attribute_header(name: &str) -> bool {
     name_of(name).is_some()
 }
 
-/// Parses the CloudEvent in the headers of a request, whose names are in lower case. `now` is the
-/// present Unix time in seconds. Errors point at attributes as if the event were in JSON.
+/// Parses the CloudEvent in the headers of a request, whose names are in lower case. `now_ms` is
+/// the present Unix time. Errors point at attributes as if the event were in JSON.
 ///
 /// # Errors
 /// [`ParseError::Invalid`] and [`ParseError::NoRoom`].
 pub fn parse_binary(
     headers: &mut dyn Iterator<Item = (&str, &[u8])>,
-    now: i64,
-    invalid: Invalid<'_>,
-) -> Result<Items, ParseError> {
-    parse_binary_by(headers, now, invalid.into())
-}
-
-/// Like [`parse_binary`], with all [`Rules`].
-///
-/// # Errors
-/// As for [`parse_binary`].
-pub fn parse_binary_by(
-    headers: &mut dyn Iterator<Item = (&str, &[u8])>,
-    now: i64,
+    now_ms: u64,
     rules: Rules<'_>,
 ) -> Result<Items, ParseError> {
     let mut attributes = Attributes::default();
@@ -53,7 +40,9 @@ pub fn parse_binary_by(
             attributes.set(name, decoded(value));
         }
     }
-    let mut collector = Collector::new(CloudEventShape::new(now), 1, rules);
+    let spec = BodySpec::new(PostKind::Events, Encoding::CloudEvent, 1);
+    let parser = CloudEventParser::new((now_ms / 1_000).cast_signed());
+    let mut collector = Collector::new(parser, &spec, rules);
     collector.take(0, None, &RawItem::Object(attributes));
     collector.finish()
 }
@@ -63,11 +52,13 @@ pub fn parse_binary_by(
 ///
 /// # Errors
 /// If a header cannot be decoded, or the body is not JSON.
-pub fn structured(headers: &[(String, Vec<u8>)], body: &[u8]) -> Result<String, ParseError> {
+pub fn structured(
+    headers: &mut dyn Iterator<Item = (&str, &[u8])>,
+    body: &[u8],
+) -> Result<String, ParseError> {
     let mut members = Vec::new();
-    for (name, value) in headers
-        .iter()
-        .filter_map(|(name, value)| Some((name.strip_prefix("ce-")?, value)))
+    for (name, value) in
+        headers.filter_map(|(name, value)| Some((name.strip_prefix("ce-")?, value)))
     {
         let text = decoded(value).map_err(|fault| {
             ParseError::Invalid(vec![ItemError {

@@ -15,7 +15,7 @@ use serde::de::MapAccess;
 use serde_json::value::RawValue;
 use thiserror::Error;
 
-use crate::collector::Shape;
+use crate::collector::ElementParser;
 use crate::event::NOT_SUMMED;
 use crate::faults::{Faults, ItemLocation, MISSING, REPEATED, UNPAIRED, When};
 use crate::ignored::Ignored;
@@ -192,7 +192,7 @@ pub(crate) fn check_mode(is_batch: bool, body: &[u8]) -> Result<(), ParseError> 
 }
 
 /// Parses and collects CloudEvents.
-pub(crate) struct CloudEventShape {
+pub(crate) struct CloudEventParser {
     /// The present Unix time, in seconds.
     now: i64,
     sightings: Grouper,
@@ -200,7 +200,7 @@ pub(crate) struct CloudEventShape {
     id: String,
 }
 
-impl CloudEventShape {
+impl CloudEventParser {
     pub(crate) fn new(now: i64) -> Self {
         Self {
             now,
@@ -247,7 +247,7 @@ impl CloudEventShape {
     }
 }
 
-impl Shape for CloudEventShape {
+impl ElementParser for CloudEventParser {
     type Fields<'a> = Attributes<'a>;
 
     const EXPECTED: &'static str = "a CloudEvent, which is an object";

@@ -5,9 +5,9 @@
 
 use serde::de::DeserializeSeed;
 
-use super::{CloudEventShape, Name};
+use super::{CloudEventParser, Name};
 use crate::body::unpaired_line;
-use crate::collector::{RawItem, Shape};
+use crate::collector::{ElementParser, RawItem};
 use crate::faults::{Faults, ItemLocation};
 use crate::seeds::ItemSeed;
 use crate::zoned::without_zone;
@@ -30,29 +30,29 @@ pub struct CloudEvent {
 /// # Errors
 /// The event is invalid. The messages are the same as for `POST /events`.
 pub fn parse_cloud_event(json: &str, now: i64) -> Result<CloudEvent, String> {
-    let mut shape = CloudEventShape::new(now);
-    let mut parser = serde_json::Deserializer::from_str(json);
-    let read = ItemSeed::<_, false>(&shape).deserialize(&mut parser);
-    let read = read.and_then(|item| parser.end().map(|()| item));
-    let event = match read.or_else(|error| unpaired_line(&shape, json).ok_or(error)) {
+    let mut parser = CloudEventParser::new(now);
+    let mut text = serde_json::Deserializer::from_str(json);
+    let read = ItemSeed::<_, false>(&parser).deserialize(&mut text);
+    let read = read.and_then(|item| text.end().map(|()| item));
+    let event = match read.or_else(|error| unpaired_line(&parser, json).ok_or(error)) {
         Ok(RawItem::Object(event)) => event,
         Ok(RawItem::Other(found)) => {
             return Err(format!(
                 "must be {}, not {found}",
-                CloudEventShape::EXPECTED
+                CloudEventParser::EXPECTED
             ));
         }
         Err(error) => return Err(format!("is not JSON: {error}")),
     };
     let mut faults = Faults::new(Invalid::RefusesAll.into());
-    shape.take(&event, ItemLocation::alone(0), &mut faults);
+    parser.take(&event, ItemLocation::alone(0), &mut faults);
     if let Err(ParseError::Invalid(errors)) = faults.finish(1) {
         return Err(Vec::from_iter(errors.into_iter().map(|error| error.detail)).join("; "));
     }
     let time = event.text(Name::Time).ok();
     Ok(CloudEvent {
         tenant: event.text(Name::Subject).unwrap_or_default().to_owned(),
-        id: shape.id,
+        id: parser.id,
         time: time.and_then(|text| parse_instant(without_zone(text).ok()?, Numbers::Plain).ok()),
     })
 }

@@ -6,8 +6,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use crate::event_tests::{NOON, NOW, events, faults, read, read_partly};
-use crate::{Dated, Invalid, Items, ParseError, parse_binary};
+use crate::event_tests::{NOON, NOW, NOW_MS, events, faults, read, read_partly};
+use crate::{Encoding, Invalid, Items, ParseError, parse_binary};
 
 const ATTRIBUTES: [(&str, &str); 6] = [
     ("specversion", "1.0"),
@@ -25,7 +25,7 @@ fn event() -> Value {
 fn with(name: &str, value: Value) -> Result<Items, ParseError> {
     let mut event = event();
     event[name] = value;
-    read(Dated::CloudEvent, &event.to_string())
+    read(Encoding::CloudEvent, &event.to_string())
 }
 
 /// Parses the usual event from headers; those in `other` replace the ones of their names.
@@ -35,8 +35,8 @@ fn binary(other: &[(&str, &[u8])]) -> Result<Items, ParseError> {
     let kept = usual.filter(|(name, _)| other.iter().all(|(other, _)| other != name));
     parse_binary(
         &mut kept.chain(other.iter().copied()),
-        NOW,
-        Invalid::RefusesAll,
+        NOW_MS,
+        Invalid::RefusesAll.into(),
     )
 }
 
@@ -62,8 +62,11 @@ fn null_is_an_attribute_that_is_not_set() {
         "/id: id is missing",
         "/subject: subject is missing: it names the tenant",
     ];
-    assert_eq!(faults(read(Dated::CloudEvent, r#"{"id":null}"#)), missing);
-    let no_headers = parse_binary(&mut [].into_iter(), NOW, Invalid::RefusesAll);
+    assert_eq!(
+        faults(read(Encoding::CloudEvent, r#"{"id":null}"#)),
+        missing
+    );
+    let no_headers = parse_binary(&mut [].into_iter(), NOW_MS, Invalid::RefusesAll.into());
     assert_eq!(faults(no_headers), missing);
 }
 
@@ -114,7 +117,7 @@ fn an_error_names_its_attribute() {
 fn an_attribute_occurs_once() {
     let twice = event().to_string().replacen('{', r#"{"id":null,"#, 1);
     let repeated = ["/id: id occurs more than once"];
-    assert_eq!(faults(read(Dated::CloudEvent, &twice)), repeated);
+    assert_eq!(faults(read(Encoding::CloudEvent, &twice)), repeated);
     assert_eq!(
         faults(binary(&[("ce-id", b"5"), ("ce-id", b"5")])),
         repeated
@@ -123,11 +126,19 @@ fn an_attribute_occurs_once() {
 
 #[test]
 fn a_batch_is_an_array_and_an_event_is_not() {
-    assert_eq!(read(Dated::CloudEventBatch, "[]"), Ok(Items::default()));
+    assert_eq!(read(Encoding::CloudEventBatch, "[]"), Ok(Items::default()));
     for (dated, body, told) in [
-        (Dated::CloudEvent, "\u{feff} []", "cloudevents-batch+json"),
-        (Dated::CloudEventBatch, "\n{}", "cloudevents+json"),
-        (Dated::CloudEventBatch, "[[]]", "/0: must be a CloudEvent"),
+        (
+            Encoding::CloudEvent,
+            "\u{feff} []",
+            "cloudevents-batch+json",
+        ),
+        (Encoding::CloudEventBatch, "\n{}", "cloudevents+json"),
+        (
+            Encoding::CloudEventBatch,
+            "[[]]",
+            "/0: must be a CloudEvent",
+        ),
     ] {
         let faults = faults(read(dated, body));
         assert!(
@@ -152,7 +163,7 @@ fn an_event_with_an_invalid_attribute_is_left_out_of_its_batch() {
         let mut invalid = event();
         invalid[name] = json!("");
         let mut partly = read_partly(
-            Dated::CloudEventBatch,
+            Encoding::CloudEventBatch,
             &json!([event(), invalid]).to_string(),
         );
         let pointers: Vec<_> = partly
@@ -209,8 +220,8 @@ proptest! {
         for (header, value) in own {
             event[&header[3..]] = json!(value);
         }
-        prop_assert_eq!(&read(Dated::CloudEvent, &event.to_string()), &expected);
-        prop_assert_eq!(&read(Dated::CloudEventBatch, &format!("[{event}]")), &expected);
+        prop_assert_eq!(&read(Encoding::CloudEvent, &event.to_string()), &expected);
+        prop_assert_eq!(&read(Encoding::CloudEventBatch, &format!("[{event}]")), &expected);
         let encoded = own.map(|(header, value)| {
             (header, utf8_percent_encode(value, NON_ALPHANUMERIC).to_string())
         });

@@ -5,10 +5,10 @@
 
 use serde_json::value::RawValue;
 
-use super::{Mapping, ReadingFields, ReadingRules, ReadingShape};
+use super::{ReadingFields, ReadingParser, ReadingRules};
 use crate::faults::{Faults, ItemLocation};
 use crate::json::{Written, field};
-use crate::{Findings, Invalid, Layout, ParseError, Rules};
+use crate::{FieldNames, Findings, Invalid, Mapping, ParseError, Rules};
 use headcount_model::{ErasedTenants, TenantName, Version};
 
 /// The JSON of each field of a reading with revision 0.
@@ -28,7 +28,6 @@ pub struct EmbeddedReading<'b> {
 
 /// A reading that has passed all checks.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ValidReading {
     /// The tenant.
     pub tenant: TenantName,
@@ -59,7 +58,7 @@ impl EmbeddedReading<'_> {
             ..ReadingFields::default()
         };
         let rules = ReadingRules {
-            layout: &Layout::default(),
+            names: &FieldNames::default(),
             mapping: &Mapping::default(),
             now_ms,
         };
@@ -69,10 +68,11 @@ impl EmbeddedReading<'_> {
             ..Invalid::RefusesAll.into()
         });
         let place = ItemLocation::alone(0);
-        let identity = ReadingShape::new(rules, false).identify(&fields, place, &mut faults);
+        let identity = ReadingParser::new(rules, false).identify(&fields, place, &mut faults);
         let reading = identity.and_then(|(tenant, id, time_ms)| {
             Some(ValidReading {
-                version: rules.version(&fields, time_ms, place, &mut faults)?,
+                version: rules
+                    .version(&fields, time_ms, (place, &mut faults), |it| it.to_version())?,
                 tenant: tenant.into(),
                 id: id.into_owned(),
             })
@@ -86,7 +86,9 @@ impl EmbeddedReading<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Dated, Format, parse_readings};
+    use crate::tests::JSON;
+    use crate::{BodySpec, parse};
+    use headcount_model::PostKind;
 
     const NOW_MS: u64 = 1_750_000_000_123;
 
@@ -101,23 +103,13 @@ mod tests {
             r#"{{"tenant":{tenant},"id":{id},"time":{time},
                 "values":{values},"dimensions":{dimensions}}}"#
         );
-        let usual = ReadingRules {
-            layout: &Layout::default(),
-            mapping: &Mapping::default(),
-            now_ms: NOW_MS,
-        };
+        let spec = BodySpec::new(PostKind::Readings, JSON, 1);
         let (mut expected, mut findings) = (Findings::default(), Findings::default());
         let rules = Rules {
             findings: Some(&mut expected),
             ..Invalid::RefusesAll.into()
         };
-        let posted = parse_readings(
-            usual,
-            Dated::Events(Format::Json),
-            body.as_bytes(),
-            1,
-            rules,
-        );
+        let posted = parse(&spec, body.as_bytes(), NOW_MS, rules);
         let posted = posted.map(|items| {
             let group = &items.tenants[0].tenant;
             let (version, id) = group.reading().expect("a reading");

@@ -2,11 +2,14 @@
 //!
 //! Invariant: the tests count requests, and never measure time.
 
+use std::any::Any;
+
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use headcount_model::MeterQuestion;
+use headcount_model::{Growth, MeterQuestion};
 use headcount_rpc::{
-    Answer, Answering, ReplicaQuery, Revision, SnapshotStream, Status, UsageQuery,
+    Answer, Answering, ErasureReply, ErasureRequest, ListedQuery, Query, Revision, SnapshotStream,
+    Status,
 };
 use tokio::sync::Semaphore;
 
@@ -19,31 +22,22 @@ struct Uneven {
     gate: Semaphore,
 }
 
-macro_rules! delegated {
-    ($($query:ty),*) => {$(
-        impl Answers<$query> for Uneven {
-            fn read<'a>(&'a self, q: &'a $query, r: &'a ReadRequirement) -> Answering<'a, $query> {
-                self.inner.read(q, r)
-            }
-        }
-    )*};
-}
-delegated!(CountsQuery, ContainsQuery, ListQuery, UsageQuery);
-
-impl Answers<MeterQuery> for Uneven {
-    fn read<'a>(
-        &'a self,
-        query: &'a MeterQuery,
-        requirement: &'a ReadRequirement,
-    ) -> Answering<'a, MeterQuery> {
+impl<Q: Query> Answers<Q> for Uneven
+where
+    LocalCounter<MemoryReader>: Answers<Q>,
+{
+    fn read<'a>(&'a self, asked: &'a Q, requirement: &'a ReadRequirement) -> Answering<'a, Q> {
         Box::pin(async move {
+            let Some(query) = (asked as &dyn Any).downcast_ref::<MeterQuery>() else {
+                return self.inner.read(asked, requirement).await;
+            };
             match query.question.tenant().map(TenantName::as_str) {
                 Some("slow") => drop(self.gate.acquire().await),
                 Some("busy") => return Err(QueryError::Busy),
                 Some("broken") => return Err(QueryError::Store(format!("{:?}", query.share()))),
                 _ => {}
             }
-            self.inner.read(query, requirement).await
+            self.inner.read(asked, requirement).await
         })
     }
 }
@@ -57,8 +51,12 @@ impl Replica for Uneven {
         self.inner.status()
     }
 
-    fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
-        Some(self)
+    fn growth(&self) -> BoxFuture<'_, Result<Growth, QueryError>> {
+        self.inner.growth()
+    }
+
+    fn erasure(&self, request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
+        self.inner.erasure(request)
     }
 }
 
@@ -130,7 +128,7 @@ impl Node {
     }
 
     /// Asks all partitions at once.
-    async fn ask<Q: ReplicaQuery>(
+    async fn ask<Q: ListedQuery>(
         &self,
         query: &Q,
         requirement: &ReadRequirement,
@@ -141,7 +139,7 @@ impl Node {
     /// Asks all partitions at once, and compares with the counters' own answers.
     async fn check<Q>(&self, query: &Q, requirement: &ReadRequirement)
     where
-        Q: ReplicaQuery<Value: PartialEq + std::fmt::Debug>,
+        Q: ListedQuery<Value: PartialEq + std::fmt::Debug>,
     {
         let answers = self.ask(query, requirement).await;
         let own = self
@@ -223,7 +221,7 @@ async fn scans_large_queries_and_unknown_revisions_are_sent_alone() {
     node.check(&by_id("a", 6_000), &known()).await;
     node.check(&by_id("a", 1), &ReadRequirement::default())
         .await;
-    assert_eq!(node.requests(), ["meters/hashed"; 6]);
+    assert_eq!(node.requests(), ["meters"; 6]);
     let mut long = first_tenant();
     long.range.limit = 10_000;
     node.check(&long, &known()).await;
@@ -337,23 +335,9 @@ async fn a_slow_tenant_is_repeated_alone_once_and_then_kept_out() {
         tokio::join!(node.check(&a, &known), node.check(&b, &known));
         node.counters[0].gate.add_permits(1);
     });
-    assert_eq!(node.requests(), ["meters/hashed", "node/meters"]);
+    assert_eq!(node.requests(), ["meters", "node/meters"]);
     join_all([&slow, &a, &b].map(|query| node.check(query, &known))).await;
-    assert_eq!(node.requests(), ["meters/hashed", "node/meters"]);
+    assert_eq!(node.requests(), ["meters", "node/meters"]);
     node.check(&a, &known).await;
-    assert_eq!(node.requests(), ["meters/hashed"], "a lone query");
-}
-
-#[tokio::test]
-async fn an_older_node_gets_single_queries_until_it_restarts() {
-    let (mut node, query) = (Node::start(2).await, first_tenant());
-    *node.proxy.missing.lock() = Some("node/list");
-    node.check(&query, &known()).await;
-    assert_eq!(node.requests(), ["list", "list", "node/list"]);
-    node.check(&query, &known()).await;
-    assert_eq!(node.requests(), ["list", "list"]);
-    *node.proxy.missing.lock() = None;
-    node.connect(2).await;
-    node.check(&query, &known()).await;
-    assert_eq!(node.requests(), ["node/list"]);
+    assert_eq!(node.requests(), ["meters"], "a lone query");
 }

@@ -9,9 +9,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{GROUP_EPOCHS_MAX, GROUP_QUERIES_MAX, Request};
-use crate::query::wait_ms;
-use crate::{Answer, ColdEpochs, CountsQuery, Coverage, QueryError, ReadRequirement, Revision};
-use headcount_model::{BatchId, PartitionCounts, Requirement, TenantName};
+use crate::requirement::wait_ms;
+use crate::{
+    Answer, ColdEpochs, Counts, CountsQuery, Coverage, QueryError, ReadRequirement, Revision,
+};
+use headcount_model::TenantName;
+use headcount_replication::{BatchId, Requirement};
 
 /// How many of the previous coverages are compared to find an equal one: queries that are answered
 /// together usually see the same commit.
@@ -157,7 +160,7 @@ fn check_epochs<'a>(
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "AnswersJson<'static>")]
-pub struct CountsAnswers(pub Vec<Result<Answer<Vec<PartitionCounts>>, QueryError>>);
+pub struct CountsAnswers(pub Vec<Result<Answer<Counts>, QueryError>>);
 
 #[derive(Serialize, Deserialize)]
 struct AnswersJson<'a> {
@@ -170,7 +173,7 @@ struct AnswersJson<'a> {
 enum AnswerJson<'a> {
     Counts {
         cover: usize,
-        counts: Cow<'a, [PartitionCounts]>,
+        counts: Cow<'a, Counts>,
     },
     Error(QueryError),
 }
@@ -205,9 +208,6 @@ impl TryFrom<AnswersJson<'_>> for CountsAnswers {
             AnswerJson::Error(error) => Ok(Err(error)),
             AnswerJson::Counts { cover, counts } => {
                 let coverage = covers.get(cover).ok_or("the cover does not exist")?;
-                if !coverage.fits(counts.iter()) {
-                    return Err("the counts do not match the partitions");
-                }
                 Ok(Ok(Answer {
                     coverage: coverage.clone().into_owned(),
                     value: counts.into_owned(),

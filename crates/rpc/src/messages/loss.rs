@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use headcount_model::{BatchId, CounterName, Epoch, LossId, Partition, Sequence};
+use headcount_model::Partition;
+use headcount_replication::{CounterName, Epoch, LossId, Sequence};
 
 /// Batches that no reachable counter holds: a range of sequences of one epoch and partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,15 +25,17 @@ pub struct Loss {
 /// A batch that no reachable counter holds, and that may still arrive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotLost {
-    /// The batch: the last one of its epoch, as far as known.
-    #[serde(flatten)]
-    pub id: BatchId,
+    /// The partition of the batch.
+    pub partition: Partition,
+    /// The coordinator's incarnation that appended the batch.
+    pub epoch: Epoch,
+    /// The last sequence of the epoch, as far as known.
+    pub sequence: Sequence,
     /// Why the batch may still arrive, and what the operator can do.
     pub why: String,
 }
 
-/// The losses that can be accepted now. An older release may lack `loss_ids`, `not_lost` and
-/// `not_yet`.
+/// The losses that can be accepted now.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LossPlan {
     /// Batches that were acknowledged or shown and that no reachable counter holds, in ascending
@@ -40,8 +43,7 @@ pub struct LossPlan {
     pub missing: Vec<Loss>,
     /// The names of the counters that may not have everything, in order.
     pub incomplete: Vec<String>,
-    /// The acceptable loss ID of each incomplete counter. Omits counters whose release does not
-    /// report the ID.
+    /// The acceptable loss ID of each incomplete counter.
     #[serde(default)]
     pub loss_ids: BTreeMap<String, LossId>,
     /// Known counters that did not confirm a new barrier, and may hold the missing batches.
@@ -117,7 +119,7 @@ mod tests {
             };
             let missing: Vec<Loss> = missing.into_iter().map(loss).collect();
             let not_lost = missing.iter().map(|loss| NotLost {
-                id: BatchId { partition: loss.partition, epoch: loss.epoch, sequence: loss.last },
+                partition: loss.partition, epoch: loss.epoch, sequence: loss.last,
                 why: why.clone(),
             });
             let ids = named

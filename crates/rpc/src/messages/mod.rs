@@ -7,16 +7,8 @@
 //! |---|---|---|
 //! | `POST /counts` | [`CountsGroup`] | [`CountsAnswers`] |
 //! | `POST /node/counts` | [`NodeCountsGroup`] | [`CountsAnswers`] |
-//! | `POST /node/reports` | [`ReadGroup`] of `CountsQuery` | [`ReadGroup`] of [`Outcome`] |
-//! | `POST /node/list` | [`ReadGroup`] of `ListQuery` | the same |
-//! | `POST /node/meters` | [`ReadGroup`] of `MeterQuery` | the same |
-//! | `POST /contains` | [`Request`]`<ContainsQuery>` | [`Answer`]`<Contains>` |
-//! | `POST /items` | [`Request`]`<ItemsQuery>` | [`Answer`]`<FoundItems>` |
-//! | `POST /list` | [`Request`]`<ListQuery>` | [`Answer`]`<Listing>` |
-//! | `POST /usage` | [`Request`]`<UsageQuery>` | [`Answer`]`<Scanned>` |
-//! | `POST /usage/shaped` (windows, cohorts) | the same | the same |
-//! | `POST /meters` | [`Request`]`<MeterQuery>` | [`Answer`]`<MeterAnswer>`, [`Expired`] |
-//! | `POST /meters/hashed` (distinct, digest, several ids) | the same | the same |
+//! | `POST` at another query's [`PATH`] | [`Request`] | [`Answer`], or [`Expired`] |
+//! | `POST` at the path of its [`GROUPING`] | [`ReadGroup`] | [`ReadGroup`] of [`Outcome`] |
 //! | `POST /erasure` | [`ErasureRequest`](super::ErasureRequest) | `ErasureReply` |
 //! | `GET /status` | | [`Status`](super::Status) |
 //! | `GET /growth` | | [`Growth`](headcount_model::Growth) |
@@ -27,9 +19,12 @@
 //! | `POST /backup/done` | [`BackupDone`] | the same |
 //! | `GET /loss` (a coordinator) | | [`LossPlan`] |
 //! | `POST /loss` (a coordinator) | [`LossRequest`] | [`LossReceipt`] |
+//! | `POST /erased` (a coordinator) | [`ErasureNotice`](super::ErasureNotice) | the same |
 //! | `POST /spend?keeps_id=` (a coordinator) | [`ForwardedSpend`] | [`SpendAnswer`] |
 //!
 //! [`Answer`]: super::Answer
+//! [`PATH`]: super::Query::PATH
+//! [`GROUPING`]: super::Query::GROUPING
 //!
 //! Bodies are JSON. Epochs are 32 hex digits, item hashes 24, loss IDs 16. A set of sequences is
 //! its prefix and the ranges beyond it. Fields that a release does not know are ignored. A request
@@ -44,6 +39,7 @@ pub(crate) mod spend;
 #[cfg(test)]
 mod tests;
 
+pub use crate::message::Message;
 pub use group::{CountsAnswers, CountsGroup};
 pub use headcount_model::LimitMeasure;
 pub use loss::{Loss, LossPlan, LossReceipt, LossRequest, NotLost};
@@ -53,38 +49,18 @@ pub use spend::{ForwardedLimit, ForwardedSpend, SpendAnswer, SpendDecision, Verd
 
 use std::time::Duration;
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::ReadRequirement;
-use headcount_model::{CounterName, Horizon, Partition, Service};
+use crate::requirement::ReadRequirement;
+use headcount_model::{Horizon, Partition};
+use headcount_replication::{CounterName, Service};
 
-/// The path of queries for counts.
-pub const COUNTS_PATH: &str = "/internal/v1/counts";
 /// The path of queries for counts to several counters of one node.
 pub const NODE_COUNTS_PATH: &str = "/internal/v1/node/counts";
-/// The path of grouped barrier reports and polls. Release 0.7 lacks this path and the next two.
-pub const NODE_REPORTS_PATH: &str = "/internal/v1/node/reports";
-/// The path of grouped queries for lists of tenants.
-pub const NODE_LIST_PATH: &str = "/internal/v1/node/list";
-/// The path of grouped quick queries about readings.
-pub const NODE_METERS_PATH: &str = "/internal/v1/node/meters";
-/// The path of queries for one item.
-pub const CONTAINS_PATH: &str = "/internal/v1/contains";
-/// The path of queries for many items, which release 0.10 lacks.
-pub const ITEMS_PATH: &str = "/internal/v1/items";
-/// The path of queries for a list of tenants.
-pub const LIST_PATH: &str = "/internal/v1/list";
-/// The path of queries for usage.
-pub const USAGE_PATH: &str = "/internal/v1/usage";
-/// The path of queries for rolling windows or cohorts.
-pub const SHAPED_USAGE_PATH: &str = "/internal/v1/usage/shaped";
-/// The path of queries about readings.
-pub const METERS_PATH: &str = "/internal/v1/meters";
-/// The path of queries for distinct values, digests and several ids, which release 0.5 lacks.
-pub const HASHED_METERS_PATH: &str = "/internal/v1/meters/hashed";
 /// The path of requests about erased tenants.
 pub const ERASURE_PATH: &str = "/internal/v1/erasure";
+/// The path where coordinators tell each other of erasures, which release 0.10 lacks.
+pub const ERASED_PATH: &str = "/internal/v1/erased";
 /// The path of a counter's status.
 pub const STATUS_PATH: &str = "/internal/v1/status";
 /// The path of the tenants that grow fastest.
@@ -129,24 +105,6 @@ pub const GROUP_EPOCHS_MAX: usize = 65_536;
 
 /// Maximum time that a counter lets one request wait. Longer waits are clamped.
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
-
-/// A body of the internal API.
-pub trait Message: Serialize + DeserializeOwned {
-    /// Encodes the message as JSON, which can represent every message.
-    fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).unwrap_or_default()
-    }
-
-    /// Decodes what [`encode`](Self::encode) made.
-    ///
-    /// # Errors
-    /// If the bytes are anything else, contradict themselves, or request more than one request may.
-    fn decode(bytes: &[u8]) -> Result<Self, serde_json::Error> {
-        serde_json::from_slice(bytes)
-    }
-}
-
-impl<T: Serialize + DeserializeOwned> Message for T {}
 
 /// The location of the secret for local operators, on a node without a cluster secret. Only the
 /// node's user can read the file.

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::{GROUP_QUERIES_MAX, NODE_GROUP_TENANTS_MAX, Request};
 use crate::{CountsQuery, ReadRequirement};
-use headcount_model::{CounterName, TenantName};
+use headcount_model::TenantName;
+use headcount_replication::CounterName;
 
 /// Queries for counts, each with the counter that it is meant for. They are answered one by one,
 /// with [`CountsAnswers`](super::CountsAnswers). In the JSON, `tenants` of a query is an index:
@@ -95,13 +96,13 @@ mod tests {
 
     use super::super::Message;
     use super::*;
-    use headcount_model::{Epoch, Partition};
+    use headcount_replication::Epoch;
 
     fn asked(counter: u8, tenants: &[u8]) -> (CounterName, Request<CountsQuery>) {
         let tenant = |number| TenantName::new(&format!("t{number}")).expect("valid");
         let mut requirement = ReadRequirement::default();
         let epoch = Epoch(counter.into());
-        requirement.batches.add(Partition(0), epoch, 7);
+        requirement.batches.add(epoch, 7);
         let query = CountsQuery(tenants.iter().map(tenant).collect());
         let name = CounterName::new(&format!("c1-p{counter}")).expect("valid");
         (name, Request { query, requirement })

@@ -10,7 +10,8 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::{GROUP_QUERIES_MAX, Message};
 use crate::{Answer, Coverage, QueryError, ReadRequirement};
-use headcount_model::{CounterName, Horizon};
+use headcount_model::Horizon;
+use headcount_replication::CounterName;
 
 /// A JSON array of [`GroupedQuery`] in a request, and of [`Outcome`] in the response, in the same
 /// order:
@@ -40,26 +41,22 @@ pub struct GroupPart(Box<RawValue>);
 
 impl GroupPart {
     /// Encodes a message.
-    #[must_use]
     pub fn new(message: &impl Message) -> Self {
         Self(to_raw_value(message).unwrap_or_default())
     }
 
     /// `null`, in place of an outcome that is too slow or too large for its group. The client
     /// repeats the query alone.
-    #[must_use]
     pub fn deferred() -> Self {
         Self(RawValue::NULL.to_owned())
     }
 
     /// Whether this part is [`Self::deferred`].
-    #[must_use]
     pub fn is_deferred(&self) -> bool {
         self.0.get() == RawValue::NULL.get()
     }
 
     /// The encoded message.
-    #[must_use]
     pub fn bytes(&self) -> &[u8] {
         self.0.get().as_bytes()
     }
@@ -138,7 +135,8 @@ mod tests {
 
     use super::*;
     use crate::CountsQuery;
-    use headcount_model::{Epoch, Partition, TenantName};
+    use headcount_model::TenantName;
+    use headcount_replication::Epoch;
 
     fn sent(parts: impl Iterator<Item = GroupPart>) -> Vec<GroupPart> {
         let encoded = ReadGroup(parts.collect()).encode();
@@ -167,7 +165,7 @@ mod tests {
     fn queries() -> impl Strategy<Value = GroupedQuery<'static, CountsQuery>> {
         ("c[0-9]", "[a-z\"é]{1,9}", any::<u128>()).prop_map(|(counter, tenant, epoch)| {
             let mut requirement = ReadRequirement::default();
-            requirement.batches.add(Partition(0), Epoch(epoch), 7);
+            requirement.batches.add(Epoch(epoch), 7);
             let tenant = TenantName::new(&tenant).expect("valid");
             GroupedQuery {
                 counter: Cow::Owned(CounterName::new(&counter).expect("valid")),

@@ -28,17 +28,16 @@ pub struct ForwardedSpend {
     /// The name of the client's API key, whose share of reads the spend uses.
     pub key: Option<String>,
     /// Whether the id is stored as text, and not only as a hash. Travels in the request's
-    /// [target](Self::target), because release 0.7 rejects unknown fields but ignores the query.
+    /// [target](Self::target), because release 0.10 rejects unknown fields.
     #[serde(skip)]
     pub keeps_id: bool,
 }
 
 impl ForwardedSpend {
-    /// The query parameter for [`Self::keeps_id`]. Release 0.7 does not send it.
+    /// The query parameter for [`Self::keeps_id`].
     pub const KEEPS_ID_PARAM: &str = "keeps_id";
 
     /// The path and query of the request. The request's signature covers both.
-    #[must_use]
     pub fn target(&self) -> String {
         format!("{SPEND_PATH}?{}={}", Self::KEEPS_ID_PARAM, self.keeps_id)
     }

@@ -9,12 +9,14 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    Answer, ColdEpochs, Contains, ContainsQuery, CountsQuery, Coverage, ListQuery, Listing, Query,
-    QueryError, ReadRequirement, Revision, Scanned, Status, TenantRange, UsageQuery,
+    Answer, ColdEpochs, Contains, ContainsQuery, Counts, CountsQuery, Coverage, ListQuery, Listing,
+    Query, QueryError, ReadRequirement, Revision, Scanned, Status, TenantRange, UsageQuery,
 };
 use headcount_model::{
-    BatchId, Epoch, EpochsDigest, ItemHash, LossId, Measure, Partition, PartitionCounts, Period,
-    Quarter, Requirement, SEQUENCE_MAX, Sequences, Shape, TenantName, Usage,
+    ItemHash, Measure, Period, Quarter, SolePartition, TenantName, Usage, UsageKind,
+};
+use headcount_replication::{
+    BatchId, Epoch, EpochsDigest, LossId, Requirement, SEQUENCE_MAX, Sequences,
 };
 
 fn tenant() -> impl Strategy<Value = TenantName> {
@@ -24,33 +26,29 @@ fn tenant() -> impl Strategy<Value = TenantName> {
 fn batches() -> impl Strategy<Value = Requirement> {
     let sequences = prop::collection::vec(1_u64..30, 0..8);
     let last = prop_oneof![Just(0), Just(SEQUENCE_MAX)];
-    let part = (0_u16..3, any::<u128>(), sequences, last);
+    let part = (any::<u128>(), sequences, last);
     prop::collection::vec(part, 0..4).prop_map(|parts| {
         let mut requirement = Requirement::default();
-        for (partition, epoch, sequences, last) in parts {
+        for (epoch, sequences, last) in parts {
             let mut set = Sequences::default();
             for sequence in sequences {
                 set.insert(sequence);
             }
             set.insert(last);
-            requirement.add_all(Partition(partition), Epoch(epoch), &set);
+            requirement.add_all(Epoch(epoch), &set);
         }
         requirement
     })
 }
 
 fn requirement() -> impl Strategy<Value = ReadRequirement> {
-    let barrier =
-        (any::<u16>(), any::<u128>(), any::<u64>()).prop_map(|(partition, epoch, sequence)| {
-            BatchId {
-                partition: Partition(partition),
-                epoch: Epoch(epoch),
-                sequence,
-            }
-        });
+    let barrier = (any::<u128>(), any::<u64>()).prop_map(|(epoch, sequence)| BatchId {
+        epoch: Epoch(epoch),
+        sequence,
+    });
     let barriers = prop::collection::vec(barrier, 0..3);
     let since = any::<Option<(u64, u64)>>();
-    let after = |epoch: Option<u128>| epoch.map(|epoch| Box::new((Partition(0), Epoch(epoch))));
+    let after = |epoch: Option<u128>| epoch.map(|epoch| Box::new((SolePartition, Epoch(epoch))));
     let page = any::<Option<u128>>()
         .prop_map(after)
         .prop_map(ColdEpochs::Page);
@@ -68,32 +66,25 @@ fn requirement() -> impl Strategy<Value = ReadRequirement> {
 }
 
 fn coverage() -> impl Strategy<Value = Coverage> {
-    let partitions = prop::collection::btree_map(0_u16..5, any::<bool>(), 0..3);
     let (loss, revision) = (any::<Option<u64>>(), any::<(u64, u64)>());
-    (revision, any::<bool>(), partitions, batches(), loss).prop_map(
-        |((life, commits), barriers, partitions, covered, loss)| {
-            let partitions = partitions.into_iter();
-            Coverage {
-                life,
-                barriers,
-                partitions: partitions
-                    .map(|(p, covers)| (Partition(p), covers))
-                    .collect(),
-                cold: barriers.then(|| Box::new(EpochsDigest::of(&covered))),
-                covered,
-                commits,
-                loss: loss.map(LossId),
-                taken_back: Default::default(),
-            }
+    (revision, any::<bool>(), any::<bool>(), batches(), loss).prop_map(
+        |((life, commits), barriers, has_batches, covered, loss)| Coverage {
+            life,
+            barriers,
+            has_batches,
+            cold: barriers.then(|| Box::new(EpochsDigest::of(&covered))),
+            covered,
+            commits,
+            loss: loss.map(LossId),
+            taken_back: Default::default(),
         },
     )
 }
 
-fn counts() -> impl Strategy<Value = Result<Answer<Vec<PartitionCounts>>, QueryError>> {
+fn counts() -> impl Strategy<Value = Result<Answer<Counts>, QueryError>> {
     let counts = prop::collection::vec(any::<u64>(), 0..4);
     let good = (coverage(), counts).prop_map(|(coverage, counts)| {
-        let each = |&count: &u64| vec![count; coverage.partitions.len()].into();
-        let value = counts.iter().map(each).collect();
+        let value = Counts(counts);
         Ok(Answer { coverage, value })
     });
     prop_oneof![
@@ -109,8 +100,8 @@ fn usage_query() -> impl Strategy<Value = UsageQuery> {
     let tenants = prop::collection::btree_set(tenant(), 0..4);
     let key = prop::option::of("[a-z]{1,8}");
     let rolling =
-        (1..4_u16).prop_map(|window| Shape::Rolling(window.try_into().expect("positive")));
-    let shape = prop_oneof![Just(Shape::Plain), Just(Shape::Cohorts), rolling];
+        (1..4_u16).prop_map(|window| UsageKind::Rolling(window.try_into().expect("positive")));
+    let shape = prop_oneof![Just(UsageKind::Plain), Just(UsageKind::Cohorts), rolling];
     let parts = (tenants, boundaries, measure, key, shape);
     parts.prop_map(|(tenants, mut boundaries, measure, key, shape)| {
         boundaries.sort_unstable();
@@ -185,10 +176,9 @@ proptest! {
         let value = Contains { counted: flag, voided: !flag };
         let membership = Answer { coverage: coverage.clone(), value };
         prop_assert_eq!(there_and_back(&membership), membership);
-        let partitions = coverage.partitions.len();
         let tenants = tenants.into_iter();
         let value = Listing {
-            tenants: tenants.map(|(name, count)| (name, vec![count; partitions].into())).collect(),
+            tenants: tenants.collect(),
             more: flag,
         };
         let listing = Answer { coverage, value };
@@ -219,6 +209,7 @@ proptest! {
             certificate_expires_ms: Some(17),
             last_backup_ms: Some(18),
             needs_keys: true,
+            not_restored: flag,
             version: "0.1.0".into(),
             name: "c1".into(), complete: flag, tenants, items, epochs, last_applied: last, holes,
             lag_ms, redeliveries, snapshots, forks, disk_bytes, memory_bytes, runs, doubt,
@@ -244,11 +235,11 @@ proptest! {
         let (tenants, buckets) = (query.tenants().len(), query.shape().counts(query.period()));
         let refusal = answer(Scanned::TooLarge { sightings, sightings_max: total });
         for right in [of(tenants, buckets), refusal] {
-            prop_assert!(query.fits(&right));
+            prop_assert!(query.fits(&right.value));
             prop_assert_eq!(there_and_back(&right), right);
         }
-        prop_assert!(!query.fits(&of(tenants + 1, buckets)));
-        prop_assert_eq!(query.fits(&of(tenants, buckets + 1)), tenants == 0);
+        prop_assert!(!query.fits(&of(tenants + 1, buckets).value));
+        prop_assert_eq!(query.fits(&of(tenants, buckets + 1).value), tenants == 0);
     }
 
     #[test]
@@ -284,7 +275,7 @@ let _ = SpendAnswer::decode(bytes);
 fn the_json_is_as_documented() {
     let mut requirement = Requirement::default();
     let sequences = Sequences::from_parts(4, vec![(6, 7)]).expect("valid");
-    requirement.add_all(Partition(0), Epoch(0xab), &sequences);
+    requirement.add_all(Epoch(0xab), &sequences);
     let request = Request {
         query: CountsQuery(Arc::new([TenantName::new("asd").expect("valid")])),
         requirement: ReadRequirement {
@@ -374,7 +365,7 @@ fn an_item_and_a_list_are_written_as_documented() {
 
     let coverage = Coverage {
         life: 7,
-        partitions: vec![(Partition(0), true)],
+        has_batches: true,
         ..Coverage::default()
     };
     let cover = r#""cover":{"life":7,"barriers":false,"partitions":[[0,true]],"covered":[]}"#;
@@ -387,14 +378,12 @@ fn an_item_and_a_list_are_written_as_documented() {
     };
     assert_eq!(text(&contains), format!(r#"{{{cover},"counted":true}}"#));
     let value = Listing {
-        tenants: vec![(tenant, [3].into())],
+        tenants: vec![(tenant, 3)],
         more: false,
     };
     let listing = Answer { coverage, value };
     let expected = format!(r#"{{{cover},"tenants":[["asd",[3]]],"more":false}}"#);
     assert_eq!(text(&listing), expected);
-    let mut many = listing.clone();
-    many.value.tenants[0].1.push(4);
     let one = |limit| ListQuery {
         range: TenantRange {
             prefix: String::new(),
@@ -402,8 +391,11 @@ fn an_item_and_a_list_are_written_as_documented() {
             limit,
         },
     };
-    assert!(one(1).fits(&listing) && !one(0).fits(&listing));
-    assert!(!one(1).fits(&many), "two counts for one partition");
+    assert!(one(1).fits(&listing.value) && !one(0).fits(&listing.value));
+    for (right, wrong) in [("[3]", "[3,4]"), ("[0,true]", "[1,true]"), ("[0,true]", "")] {
+        let read = Answer::<Listing>::decode(expected.replace(right, wrong).as_bytes());
+        assert!(read.is_err(), "{wrong:?} is not of the sole partition");
+    }
 }
 
 /// A status without a problem keeps the first release's format, which still decodes.
@@ -497,4 +489,24 @@ fn inconsistent_messages_are_refused() {
         answers("[[1],[2,3]]").is_err(),
         "two counts for one partition"
     );
+}
+
+/// Nodes of 0.10 send and expect the fields of a partition.
+#[test]
+fn ids_pages_and_counts_keep_their_partition_in_json() {
+    let id = BatchId {
+        epoch: Epoch(0xab),
+        sequence: 4,
+    };
+    let epoch = "000000000000000000000000000000ab";
+    let json = format!(r#"{{"partition":0,"epoch":"{epoch}","sequence":4}}"#);
+    assert_eq!(serde_json::to_string(&id).expect("written"), json);
+    assert_eq!(serde_json::from_str::<BatchId>(&json).expect("read"), id);
+    let other = serde_json::from_str::<BatchId>(&json.replace(":0,", ":3,"));
+    assert!(other.is_err_and(|error| error.to_string().contains("partition 3")));
+    let page = ColdEpochs::Page(Some(Box::new((SolePartition, id.epoch))));
+    let page = serde_json::to_string(&page).expect("written");
+    assert_eq!(page, format!(r#"{{"page":[0,"{epoch}"]}}"#));
+    let counts = serde_json::to_string(&Counts(vec![3, 0]));
+    assert_eq!(counts.expect("written"), "[[3],[0]]");
 }

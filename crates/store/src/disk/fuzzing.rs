@@ -17,10 +17,10 @@ use crate::usage::UsageOf;
 use crate::verify::recount;
 use crate::{Store, StoreError, StoreReader};
 use headcount_model::{
-    Aggregate, DistinctOf, Generation, GroupName, ItemHash, KeptGeneration, ListOf, Measure,
-    MeterPageQuery, MeterQuestion, Order, Partition, Partitioning, Period, Position, Quarter,
-    Shape, TenantItems, TenantSpan, Version,
+    Aggregate, DistinctOf, GroupName, ItemHash, ListOf, Measure, MeterPageQuery, MeterQuestion,
+    Order, Partitioning, Period, Quarter, TenantItems, TenantSpan, UsageKind, Version,
 };
+use headcount_replication::{Generation, KeptGeneration, Position};
 
 /// Names and contents of a store's files.
 pub type StoreFiles = Vec<(String, Vec<u8>)>;
@@ -46,10 +46,13 @@ pub fn sample(is_dated: bool) -> Result<StoreFiles, StoreError> {
     if let Some(tenant) = tenant(0).filter(|_| is_dated) {
         date_and_scan(&mut store)?;
         let earlier = tenant.sightings(Quarter::FIRST);
-        store.insert(Partition(0), &earlier, &[ItemHash::of_id("0")])?;
+        store.insert(&earlier, &[ItemHash::of_id("0")])?;
         insert_readings(&mut store, 1)?;
         store.commit()?;
     }
+    // The store's threads would otherwise remove replaced runs while the files are read.
+    store.settle()?;
+    drop(store);
     let files: &dyn Files = &sim;
     let mut all = Vec::new();
     for name in files.names()? {
@@ -70,7 +73,6 @@ pub fn sample(is_dated: bool) -> Result<StoreFiles, StoreError> {
 }
 
 /// Decodes and encodes the index of a backup. `None` when the bytes are not one.
-#[must_use]
 pub fn backup_index_again(bytes: &[u8]) -> Option<Vec<u8>> {
     super::backup::index_again(bytes)
 }
@@ -193,7 +195,7 @@ fn seal_former_run(bytes: &mut [u8]) {
 
 fn seal_blocks(bytes: &mut [u8], run: u64, end: usize) {
     let blocks = bytes.get_mut(BLOCK_BYTES..end).unwrap_or_default();
-    for (number, block) in (0..).zip(blocks.chunks_exact_mut(BLOCK_BYTES)) {
+    for (number, block) in (0..).zip(blocks.as_chunks_mut::<BLOCK_BYTES>().0) {
         let crc = block::checksum(run, number, &block[4..]).to_le_bytes();
         put(block, 0, &crc);
     }
@@ -206,15 +208,16 @@ fn insert_readings(store: &mut DiskStore, revision: u64) -> Result<(), StoreErro
         &mut [("m", 7.into())],
         &mut [("d", "x")],
     );
-    let Some((tenant, version)) = tenant(0).zip(version.ok()) else {
+    let Some(((small, large), version)) = tenant(0).zip(tenant(1)).zip(version.ok()) else {
         return Ok(());
     };
-    // The first reading lacks the text of its id.
-    for number in 0..8 {
+    // One tenant has a shared chunk, and one has pointers. The first id of each lacks its text.
+    let ids = |tenant, count| (0..count).map(move |number| (tenant, number));
+    for (tenant, number) in ids(&small, 8).chain(ids(&large, 33)) {
         let id = number.to_string();
         let group = GroupName::of_reading(tenant.tenant(), &version, (number > 0).then_some(&id));
-        store.insert(Partition(0), &group.ids(), &[ItemHash::of_id(&id)])?;
-        store.insert(Partition(0), &group, &[ItemHash::of_id(&id)])?;
+        store.insert(&group.ids(), &[ItemHash::of_id(&id)])?;
+        store.insert(&group, &[ItemHash::of_id(&id)])?;
     }
     Ok(())
 }
@@ -242,6 +245,7 @@ fn read_meter(reader: &impl StoreReader, period: &Period) -> Result<(), StoreErr
             distinct: (aggregate == Aggregate::Distinct).then(|| DistinctOf {
                 name: "d".to_owned(),
                 members_max: 2,
+                is_whole: false,
             }),
             period: period.clone(),
             instants_ms: Vec::new(),
@@ -251,7 +255,11 @@ fn read_meter(reader: &impl StoreReader, period: &Period) -> Result<(), StoreErr
             limits: (2, 2),
             top: None,
         }));
-        let begun = reader.meters(&reader.committed(), &question);
+        let begun = reader.meters(
+            &reader.committed(),
+            &question,
+            std::sync::Arc::new(|| false),
+        );
         begun.finish()?.finish()?;
     }
     for (tenant, order) in [Order::Asc, Order::Desc]
@@ -268,7 +276,11 @@ fn read_meter(reader: &impl StoreReader, period: &Period) -> Result<(), StoreErr
             limit: 1_000,
             bytes_max: usize::MAX,
         }));
-        let begun = reader.meters(&reader.committed(), &question);
+        let begun = reader.meters(
+            &reader.committed(),
+            &question,
+            std::sync::Arc::new(|| false),
+        );
         begun.finish()?.finish()?;
     }
     Ok(())
@@ -281,8 +293,8 @@ fn date_and_scan(store: &mut DiskStore) -> Result<(), StoreError> {
     insert_readings(store, 0)?;
     for (tenant, quarter) in tenants.iter().zip(&boundaries) {
         let hashes = Vec::from_iter((0..ITEMS / 4).map(|item| ItemHash::of_id(&item.to_string())));
-        store.insert(Partition(0), tenant, &hashes)?;
-        store.insert(Partition(0), &tenant.sightings(*quarter), &hashes)?;
+        store.insert(tenant, &hashes)?;
+        store.insert(&tenant.sightings(*quarter), &hashes)?;
         store.commit()?;
     }
     store.settle()?;
@@ -291,8 +303,10 @@ fn date_and_scan(store: &mut DiskStore) -> Result<(), StoreError> {
     };
     let reader = store.reader();
     read_meter(&reader, &period)?;
-    let plain = Measure::ALL.iter().map(|&measure| (measure, Shape::Plain));
-    let mut all = plain.chain([(Measure::Distinct, Shape::Cohorts)]);
+    let plain = Measure::ALL
+        .iter()
+        .map(|&measure| (measure, UsageKind::Plain));
+    let mut all = plain.chain([(Measure::Distinct, UsageKind::Cohorts)]);
     all.try_for_each(|(measure, shape)| {
         let (tenants, period) = (tenants.clone(), period.clone());
         let scan = reader.usage(
@@ -313,9 +327,9 @@ fn take_back(store: &mut DiskStore) -> Result<(), StoreError> {
     let Some((voided, erased)) = tenant(0).zip(tenant(1)) else {
         return Ok(());
     };
-    store.insert(Partition(0), &voided.voids(), &[ItemHash::of_id("0")])?;
+    store.insert(&voided.voids(), &[ItemHash::of_id("0")])?;
     let mark = TenantItems::mark(&erased, Partitioning::SINGLE);
-    store.insert_all(Partition(0), &[mark], None)?;
+    store.insert_all(&[mark], None)?;
     store.purge(Some(&erased))?;
     store.settle()?;
     recount(&store.reader()).map(drop)

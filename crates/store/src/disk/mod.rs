@@ -205,6 +205,7 @@
 //! | runs | 64, then commits wait; one run may have all items |
 //! | open files | 160 |
 //! | disk during a compaction | its inputs once more: up to 8 runs, at worst the whole store |
+//! | disk while a large tenant's pointers are sorted | 16 bytes each |
 //! | disk while a snapshot enters | the items that the store lacks, twice |
 //!
 //! # Tests
@@ -234,7 +235,6 @@ pub mod sim_disk;
 mod sorter;
 pub(crate) mod totals;
 
-pub use crate::state::epoch_file::COLD_EPOCH_BYTES;
 pub use backup::{
     BackupCheck, BackupDir, BackupEncoder, BackupError, BackupLabel, BackupSummary, RestoredDir,
     StoredBackup,
@@ -273,19 +273,19 @@ pub struct DiskOptions {
 
 /// Two memtables of 917504 keys: about a second of heavy traffic between flushes, with little
 /// memory. Filters of 12 bits per key for 20 million keys, even during a compaction of all of them.
-pub const MEMORY_BYTES_MAX_DEFAULT: usize = 128 << 20;
+pub(crate) const MEMORY_BYTES_MAX_DEFAULT: usize = 128 << 20;
 /// It bounds what a start replays, and thereby the size of a memtable: 3.7 million keys.
-pub const SEGMENT_BYTES_MAX_DEFAULT: u64 = 64 << 20;
+pub(crate) const SEGMENT_BYTES_MAX_DEFAULT: u64 = 64 << 20;
 /// As much as a start may replay. Filters of a billion keys would take seconds.
-pub const OPENING_FILTER_BYTES_MAX_DEFAULT: u64 = 64 << 20;
+pub(crate) const OPENING_FILTER_BYTES_MAX_DEFAULT: u64 = 64 << 20;
 /// A few dozen commits of 1000 items between two extensions of the journal.
-pub const JOURNAL_AHEAD_BYTES_DEFAULT: u64 = 1 << 20;
+pub(crate) const JOURNAL_AHEAD_BYTES_DEFAULT: u64 = 1 << 20;
 /// Short enough that the store resumes soon after space was freed, and long enough that the checks
 /// cost almost nothing.
-pub const SPACE_CHECK_INTERVAL_DEFAULT: Duration = Duration::from_millis(500);
+pub(crate) const SPACE_CHECK_INTERVAL_DEFAULT: Duration = Duration::from_millis(500);
 
 /// Far more than there are coordinators at one time, and few enough to be named in one answer.
-pub const LIVE_EPOCHS_MAX_DEFAULT: usize = 8_192;
+pub(crate) const LIVE_EPOCHS_MAX_DEFAULT: usize = 8_192;
 
 impl Default for DiskOptions {
     fn default() -> Self {

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use crate::disk::sim_disk::SimFiles;
 use crate::disk::{DiskOptions, DiskStore};
-use crate::{Store, StoreError, StoreShape};
-use headcount_model::{BatchId, Epoch, ItemHash, Partition, Partitioning, Position, TenantName};
+use crate::{Store, StoreError};
+use headcount_model::{ItemHash, TenantName};
+use headcount_replication::{BatchId, Epoch, Position};
 
 /// Number of items in the sample.
 pub(super) const ITEMS: u64 = 100;
@@ -25,10 +26,7 @@ pub(super) fn options() -> DiskOptions {
 
 /// Opens such a store.
 pub(super) fn open(files: &SimFiles) -> Result<DiskStore, StoreError> {
-    let shape = StoreShape {
-        partitioning: Partitioning::SINGLE,
-    };
-    DiskStore::open_files(Arc::new(files.clone()), None, shape, options())
+    DiskStore::open_files(Arc::new(files.clone()), None, options())
 }
 
 /// The tenant of an item.
@@ -42,9 +40,8 @@ pub(super) fn count(store: &mut DiskStore, item: u64) -> Result<(), StoreError> 
         return Ok(());
     };
     let hash = ItemHash::of_id(&item.to_string());
-    store.insert(Partition(0), &tenant, &[hash])?;
+    store.insert(&tenant, &[hash])?;
     let id = BatchId {
-        partition: Partition(0),
         epoch: Epoch(4),
         sequence: item + 1,
     };
@@ -57,15 +54,8 @@ pub(super) fn sample(files: &SimFiles) -> Result<DiskStore, StoreError> {
     let mut store = open(files)?;
     let mut cold = Position::default();
     for epoch in (10..20).map(Epoch) {
-        let (partition, sequence) = (Partition(0), 1);
-        cold.record(
-            BatchId {
-                partition,
-                epoch,
-                sequence,
-            },
-            0,
-        );
+        let sequence = 1;
+        cold.record(BatchId { epoch, sequence }, 0);
     }
     store.begin_ingest()?;
     store.finish_ingest(&cold, false)?;

@@ -1,7 +1,7 @@
 //! An external merge sort of hashes, each tagged with a number.
 //!
 //! Invariant: its memory is bounded, and its file is unlinked, so nothing of it outlasts a crash or
-//! is in a backup. It never takes the space that the store needs for a flush.
+//! is in a backup. It leaves the spared space of its [`Scratch`] free.
 //!
 //! It sorts as many records as fit, appends them to its file as a chunk, and merges all chunks at
 //! the end. So each record is written and read once, in 16 bytes.
@@ -69,18 +69,68 @@ impl Scratch {
         }
     }
 
-    fn open(&self) -> Result<(Arc<dyn Files>, DiskFile), StoreError> {
+    pub(crate) fn create(&self) -> Result<ScratchFile, StoreError> {
         let files = if let Some(files) = &self.files {
             Arc::clone(files)
         } else {
             let path = std::env::temp_dir();
             Arc::new(OpenDir::open(&path, Access::Full).map_err(StoreError::io("open", &path))?)
         };
-        // If the process dies before the name is removed, the next opening removes it.
+        // If the process dies before the name is removed, the store's next opening removes it.
         let name = format!("{RESERVE_FAMILY}sort-{:016x}{TEMPORARY}", random());
         let file = files.create_file(&name)?;
         files.remove_file(&name)?;
-        Ok((files, file))
+        Ok(ScratchFile {
+            files,
+            file,
+            spared_bytes: self.spared_bytes,
+            len: 0,
+        })
+    }
+}
+
+/// A temporary file without a name.
+pub(crate) struct ScratchFile {
+    files: Arc<dyn Files>,
+    file: DiskFile,
+    spared_bytes: u64,
+    len: u64,
+}
+
+impl ScratchFile {
+    pub(crate) fn len(&self) -> u64 {
+        self.len
+    }
+
+    /// Also spares half of the space that is free now.
+    pub(crate) fn sparing_half(mut self) -> Result<Self, StoreError> {
+        let free = self.files.free_space()?.unwrap_or(0);
+        self.spared_bytes = self.spared_bytes.max(free / 2);
+        Ok(self)
+    }
+
+    /// Fails as a full disk would if `bytes` do not fit beside the spared space.
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
+        let (start, count) = (self.len, bytes.len() as u64);
+        if (self.files.free_space()?).is_some_and(|free| free < self.spared_bytes + count) {
+            let full = io::ErrorKind::StorageFull.into();
+            return Err(StoreError::writing("sort in", self.files.dir_path())(full));
+        }
+        self.file.write_at(bytes, start)?;
+        self.len += count;
+        if self.len / SYNC_BYTES > start / SYNC_BYTES {
+            self.file.sync()?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn read_at(&self, bytes: &mut [u8], offset: u64) -> Result<(), StoreError> {
+        self.file.read_at(bytes, offset)
+    }
+
+    /// The error for a checksum that differs.
+    pub(crate) fn damaged(&self) -> StoreError {
+        (self.file).damaged(0, "a temporary file does not have what was written")
     }
 }
 
@@ -89,7 +139,7 @@ pub(crate) struct Sorter {
     scratch: Scratch,
     records_max: usize,
     records: Vec<Record>,
-    file: Option<(Arc<dyn Files>, DiskFile)>,
+    file: Option<ScratchFile>,
     /// The positions of each chunk's records in the file.
     chunks: Vec<Range<u64>>,
     /// The sum of the records in the file, which serves as a checksum.
@@ -106,7 +156,7 @@ struct Unmerged {
 
 impl Unmerged {
     #[inline]
-    fn next(&mut self, file: &DiskFile, at_once: usize) -> Result<Option<Record>, StoreError> {
+    fn next(&mut self, file: &ScratchFile, at_once: usize) -> Result<Option<Record>, StoreError> {
         if self.at == self.bytes.len() {
             let count = (self.in_file.end - self.in_file.start).min(at_once as u64);
             self.bytes.resize(count as usize * RECORD_BYTES, 0);
@@ -160,17 +210,10 @@ impl Sorter {
     fn write_chunk(&mut self) -> Result<(), StoreError> {
         self.records.sort_unstable();
         self.records.dedup();
-        let (files, file) = match &mut self.file {
+        let file = match &mut self.file {
             Some(open) => open,
-            none => none.insert(self.scratch.open()?),
+            none => none.insert(self.scratch.create()?),
         };
-        let needed = self.scratch.spared_bytes + size_of_val(&self.records[..]) as u64;
-        if files.free_space()?.is_some_and(|free| free < needed) {
-            let full = io::ErrorKind::StorageFull.into();
-            return Err(StoreError::writing("sort events in", files.dir_path())(
-                full,
-            ));
-        }
         let start = self.chunks.last().map_or(0, |last| last.end);
         let (mut end, mut bytes) = (start, Vec::new());
         for records in self.records.chunks(RECORDS_AT_ONCE) {
@@ -179,11 +222,7 @@ impl Sorter {
                 bytes.extend_from_slice(&record.0.to_le_bytes());
                 self.sum = self.sum.wrapping_add(record.0);
             }
-            let offset = end * RECORD_BYTES as u64;
-            file.write_at(&bytes, offset)?;
-            if (offset + bytes.len() as u64) / SYNC_BYTES > offset / SYNC_BYTES {
-                file.sync()?;
-            }
+            file.append(&bytes)?;
             end += records.len() as u64;
         }
         self.chunks.push(start..end);
@@ -216,14 +255,14 @@ impl Sorter {
         );
         let at_once = (self.records_max / chunks.len()).max(READ_RECORDS_MIN);
         match self.file.take() {
-            Some((_, file)) => merge(&file, chunks, at_once, sum, take),
+            Some(file) => merge(&file, chunks, at_once, sum, take),
             None => Ok(()),
         }
     }
 }
 
 fn merge(
-    file: &DiskFile,
+    file: &ScratchFile,
     chunks: Vec<Range<u64>>,
     at_once: usize,
     mut sum: u128,
@@ -263,7 +302,7 @@ fn merge(
     }
     match sum {
         0 => Ok(()),
-        _ => Err(file.damaged(0, "a temporary file does not have what was written")),
+        _ => Err(file.damaged()),
     }
 }
 

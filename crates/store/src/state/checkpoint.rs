@@ -3,18 +3,17 @@
 //! Invariant: a checkpoint and the runs of the same manifest contain the same commits.
 //!
 //! Layout, little-endian: frames (see [`super::frames`]). The first frame: commit u64, partitions
-//! u16, complete u8, items u64, tenants u32, epochs u32. Then frames of the name hashes that count
-//! distinct tenants (u64 each, see [`super::distinct`]), then frames of whole epochs (partition
-//! u16, epoch u128, prefix u64, last checksum u32, ranges u32; each range two u64).
+//! u16 (1), complete u8, items u64, tenants u32, epochs u32. Then frames of the name hashes that
+//! count distinct tenants (u64 each, see [`super::distinct`]), then frames of whole epochs
+//! (partition u16 (0), epoch u128, prefix u64, last checksum u32, ranges u32; each range two u64).
 
 use super::distinct::DistinctNames;
 use super::frames::{FORMAT, FrameReader, FrameWriter};
 use crate::fs::vfs::Files;
 use crate::util::bytes::{Cursor, layout};
 use crate::{CommittedState, StoreError};
-use headcount_model::{
-    Epoch, EpochKey, EpochPosition, Partition, Partitioning, Position, SEQUENCE_MAX, Sequences,
-};
+use headcount_model::SolePartition;
+use headcount_replication::{Epoch, EpochPosition, Position, SEQUENCE_MAX, Sequences};
 
 layout! {
     /// The first frame.
@@ -67,7 +66,7 @@ impl Image {
         let tenants = tenants.hashes();
         let head = CheckpointHead {
             commit: self.commit,
-            partitions: committed.partitioning().count(),
+            partitions: SolePartition::COUNT,
             complete: u8::from(committed.complete()),
             items: committed.totals.ids,
             tenants: tenants.len() as u32,
@@ -80,8 +79,8 @@ impl Image {
             out.end_full_frame()?;
         }
         out.end_frame()?;
-        for (partition, epoch, part) in committed.position().live().iter() {
-            encode_epoch(&mut out.frame, partition, epoch, &part);
+        for (epoch, part) in committed.position().live().iter() {
+            encode_epoch(&mut out.frame, epoch, &part);
             out.end_full_frame()?;
         }
         out.finish()
@@ -89,14 +88,9 @@ impl Image {
 }
 
 /// Appends an epoch.
-pub(crate) fn encode_epoch(
-    out: &mut Vec<u8>,
-    partition: Partition,
-    epoch: Epoch,
-    part: &EpochPosition,
-) {
+pub(crate) fn encode_epoch(out: &mut Vec<u8>, epoch: Epoch, part: &EpochPosition) {
     let head = EpochHead {
-        partition: partition.0,
+        partition: SolePartition::NUMBER,
         epoch: epoch.0,
         prefix: part.sequences.prefix(),
         last_checksum: part.last_checksum,
@@ -114,10 +108,9 @@ pub(crate) fn read(
     files: &dyn Files,
     number: u64,
     commit: u64,
-    partitioning: Partitioning,
 ) -> Result<CommittedState, StoreError> {
     let mut frames = FrameReader::open(files, &name(number), number, &FORMAT)?;
-    let head = read_head(&mut frames, commit, partitioning)?;
+    let head = read_head(&mut frames, commit)?;
     let mut tenants = Vec::new();
     let mut position = Position::default();
     while frames.load()? {
@@ -139,11 +132,7 @@ pub(crate) fn read(
         .ok_or_else(|| frames.bad("the numbers of the tenants are invalid"))?;
     let complete = head.complete == 1;
     Ok(CommittedState::restored(
-        partitioning,
-        tenants,
-        head.items,
-        position,
-        complete,
+        tenants, head.items, position, complete,
     ))
 }
 
@@ -151,25 +140,25 @@ pub(crate) fn read(
 pub(crate) fn read_head(
     frames: &mut FrameReader,
     commit: u64,
-    partitioning: Partitioning,
 ) -> Result<CheckpointHead, StoreError> {
     let found = frames.load()?;
     CheckpointHead::decode(&mut Cursor::new(&frames.frame))
         .filter(|_| frames.frame.len() == CheckpointHead::BYTES)
-        .filter(|head| found && head.commit == commit && head.partitions == partitioning.count())
+        .filter(|head| found && head.commit == commit && head.partitions == SolePartition::COUNT)
         .ok_or_else(|| frames.bad("the first frame does not match the manifest"))
 }
 
 /// Decodes the next epoch into `position`. Returns `None` if it is invalid.
 pub(crate) fn decode_epoch(cursor: &mut Cursor<'_>, position: &mut Position) -> Option<()> {
-    let ((partition, epoch), part) = next_epoch(cursor)?;
-    position.set(partition, epoch, part);
+    let (epoch, part) = next_epoch(cursor)?;
+    position.set(epoch, part);
     Some(())
 }
 
 /// Decodes the next epoch. Returns `None` if it is invalid.
-pub(crate) fn next_epoch(cursor: &mut Cursor<'_>) -> Option<(EpochKey, EpochPosition)> {
+pub(crate) fn next_epoch(cursor: &mut Cursor<'_>) -> Option<(Epoch, EpochPosition)> {
     let head = EpochHead::decode(cursor)?;
+    SolePartition::try_from(head.partition).ok()?;
     let count = cursor.count(16)?;
     let mut beyond = Vec::with_capacity(count);
     for _ in 0..count {
@@ -185,7 +174,7 @@ pub(crate) fn next_epoch(cursor: &mut Cursor<'_>) -> Option<(EpochKey, EpochPosi
         sequences,
         last_checksum: head.last_checksum,
     };
-    Some(((Partition(head.partition), Epoch(head.epoch)), part))
+    Some((Epoch(head.epoch), part))
 }
 
 #[cfg(test)]
@@ -209,7 +198,7 @@ mod tests {
             }
             let mut position = Position::default();
             decode_epoch(&mut Cursor::new(&bytes), &mut position).expect("read");
-            let part = position.get(Partition(0), Epoch(1)).expect("known");
+            let part = position.get(Epoch(1)).expect("known");
             assert_eq!(part.sequences.last(), kept);
         }
     }

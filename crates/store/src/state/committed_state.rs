@@ -8,10 +8,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use headcount_model::{
-    Epoch, EpochKey, EpochPosition, ErasedTenants, GroupName, Horizon, Partitioning, Position,
-    Requirement,
-};
+use headcount_model::{ErasedTenants, GroupName, Horizon};
+use headcount_replication::{Epoch, EpochPosition, Position, Requirement};
 
 use super::distinct::DistinctNames;
 use super::key_totals::KeyTotals;
@@ -23,7 +21,6 @@ use crate::{StoreError, StoredPosition, WriteBatch};
 /// Totals and position of one commit. Copies share most of it.
 #[derive(Debug, Clone)]
 pub struct CommittedState {
-    partitioning: Partitioning,
     tenants: DistinctNames,
     /// Key totals. They exclude hidden keys, so that no compaction changes them. A checkpoint
     /// stores only the number of ids; the other totals are read from the runs.
@@ -43,24 +40,21 @@ pub struct CommittedState {
     complete: bool,
 }
 
-impl CommittedState {
-    /// Makes an empty committed state.
-    #[must_use]
-    pub fn new(partitioning: Partitioning) -> Self {
-        let tenants = DistinctNames::default();
-        Self::restored(partitioning, tenants, 0, Position::default(), false)
+impl Default for CommittedState {
+    fn default() -> Self {
+        Self::restored(DistinctNames::default(), 0, Position::default(), false)
     }
+}
 
+impl CommittedState {
     /// Restores a stored committed state from its tenants and items, position and completeness.
     pub(crate) fn restored(
-        partitioning: Partitioning,
         tenants: DistinctNames,
         items: u64,
         position: Position,
         complete: bool,
     ) -> Self {
         Self {
-            partitioning,
             tenants,
             totals: KeyTotals::of_ids(items),
             erased: Arc::default(),
@@ -76,19 +70,13 @@ impl CommittedState {
 
     /// Forgets which epochs changed in the incarnation that ends.
     #[cfg(any(test, feature = "test-util"))]
+    #[cfg(test)]
     pub(crate) fn begin_incarnation(&mut self) {
         (self.commits, self.recent) = (0, RecentEpochs::default());
     }
 
-    /// The partitioning of the counts.
-    #[must_use]
-    pub fn partitioning(&self) -> Partitioning {
-        self.partitioning
-    }
-
     /// The number of tenants that are not erased: an estimate if there are more than 16,384,
     /// usually within 1 %.
-    #[must_use]
     pub fn tenants(&self) -> u64 {
         self.tenants
             .count()
@@ -111,68 +99,57 @@ impl CommittedState {
     }
 
     /// The number of counted items of all tenants.
-    #[must_use]
     pub fn items(&self) -> u64 {
         self.totals.ids.saturating_sub(self.totals.voids)
     }
 
     /// The number of voided ids of all tenants.
-    #[must_use]
     pub fn voids(&self) -> u64 {
         self.totals.voids
     }
 
     /// The erased tenants. Their keys are in no total, except for their marks.
-    #[must_use]
     pub fn erased(&self) -> &Arc<ErasedTenants> {
         &self.erased
     }
 
     /// The instant before which readings have expired.
-    #[must_use]
     pub fn horizon(&self) -> Horizon {
         self.horizon
     }
 
     /// Whether there are voids or marks.
-    #[must_use]
     pub fn has_deletions(&self) -> bool {
         self.totals.voids > 0 || !self.erased.is_empty()
     }
 
     /// The number of sightings of all tenants.
-    #[must_use]
     pub fn sightings(&self) -> u64 {
         self.totals.sightings
     }
 
     /// The number of ids of the readings of all tenants, voided or not.
-    #[must_use]
     pub fn reading_ids(&self) -> u64 {
         self.totals.reading_ids
     }
 
     /// Whether any reading may be [extended](GroupName::is_extended).
-    #[must_use]
     pub fn has_extended(&self) -> bool {
         self.has_extended
     }
 
     /// The number of keys of all kinds.
-    #[must_use]
     pub fn keys(&self) -> u64 {
         self.totals.all()
     }
 
     /// The applied batches.
-    #[must_use]
     pub fn position(&self) -> &StoredPosition {
         &self.position
     }
 
     /// The number of commits so far, for [`Self::changed_since`]. It begins anew when the store is
     /// opened.
-    #[must_use]
     pub fn commits(&self) -> u64 {
         self.commits
     }
@@ -180,28 +157,25 @@ impl CommittedState {
     /// Returns what this state covers in the epochs that changed after this commit of the
     /// incarnation; after commit 0, these are all that changed in it. `None` if too many have
     /// changed to know which.
-    #[must_use]
     pub fn changed_since(&self, commit: u64) -> Option<Requirement> {
         let changed = self.recent.since(commit)?;
         let mut covered = Requirement::default();
-        for (partition, epoch) in changed {
-            if let Some(part) = self.position.live.get(partition, epoch) {
-                covered.add_all(partition, epoch, &part.sequences);
+        for epoch in changed {
+            if let Some(part) = self.position.live.get(epoch) {
+                covered.add_all(epoch, &part.sequences);
             }
         }
         Some(covered)
     }
 
     /// The epoch that changed last in this incarnation, with its part of the position.
-    #[must_use]
     pub fn last_changed(&self) -> Option<(Epoch, EpochPosition)> {
-        let (partition, epoch) = self.recent.last()?;
-        let part = self.position.live.get(partition, epoch)?;
+        let epoch = self.recent.last()?;
+        let part = self.position.live.get(epoch)?;
         Some((epoch, part.into_owned()))
     }
 
     /// Whether the store is complete: whether it has everything that it should have.
-    #[must_use]
     pub fn complete(&self) -> bool {
         self.complete
     }
@@ -219,7 +193,7 @@ impl CommittedState {
         }
         for &(id, checksum) in staged.records() {
             self.position.live.record(id, checksum);
-            self.recent.note(self.commits, (id.partition, id.epoch));
+            self.recent.note(self.commits, id.epoch);
         }
         if let Some(complete) = staged.complete() {
             self.complete = complete;
@@ -254,10 +228,7 @@ impl CommittedState {
         complete: bool,
     ) -> Result<(), StoreError> {
         let changed = self.position.union_with(position)?;
-        let changed: Vec<_> = changed
-            .iter()
-            .map(|(partition, epoch, _)| (partition, epoch))
-            .collect();
+        let changed: Vec<_> = changed.iter().map(|(epoch, _)| epoch).collect();
         self.commits += 1;
         self.recent.note_all(self.commits, &changed);
         self.complete |= complete;
@@ -266,7 +237,7 @@ impl CommittedState {
 
     /// The epochs with holes, and the `recent` ones that changed last.
     pub(crate) fn active_epochs(&self, recent: usize) -> Position {
-        let recent: BTreeSet<EpochKey> = self.recent.last_first().take(recent).collect();
+        let recent: BTreeSet<Epoch> = self.recent.last_first().take(recent).collect();
         let live = self.position.live();
         live.filtered(|key, part| recent.contains(&key) || !part.sequences.beyond().is_empty())
     }

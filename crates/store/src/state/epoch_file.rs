@@ -11,11 +11,10 @@ use std::sync::Arc;
 
 use super::checkpoint::{encode_epoch, next_epoch};
 use super::frames::{FrameReader, FrameWriter};
-use super::stored_position::ReadEpoch;
 use crate::StoreError;
 use crate::fs::vfs::Files;
 use crate::util::bytes::{Cursor, Format};
-use headcount_model::{EpochKey, EpochPosition};
+use headcount_replication::{Epoch, EpochPosition};
 
 const FORMAT: Format = Format {
     magic: b"HCEP",
@@ -27,19 +26,22 @@ const FORMAT: Format = Format {
 const FRAME_BYTES: usize = 4_096;
 
 /// Bytes of an epoch in the file, with its share of the frame.
-pub const COLD_EPOCH_BYTES: u64 = 35;
+pub(crate) const COLD_EPOCH_BYTES: u64 = 35;
 
 /// Returns the name of a file of epochs.
 pub(crate) fn name(number: u64) -> String {
     format!("epochs-{number:016x}")
 }
 
+/// An epoch with its part of the position, or why it can't be read.
+pub type ReadEpoch = Result<(Epoch, EpochPosition), StoreError>;
+
 /// An open file of epochs. It stays readable after it was removed.
 pub(crate) struct EpochFile {
     pub(crate) number: u64,
     frames: FrameReader,
     /// The first epoch of each frame, and the offset of the frame.
-    index: Vec<(EpochKey, u64)>,
+    index: Vec<(Epoch, u64)>,
 }
 
 impl fmt::Debug for EpochFile {
@@ -60,8 +62,8 @@ impl EpochFile {
         out.frame.extend_from_slice(&count.to_le_bytes());
         out.end_frame()?;
         for epoch in epochs {
-            let ((partition, epoch), part) = epoch?;
-            encode_epoch(&mut out.frame, partition, epoch, &part);
+            let (epoch, part) = epoch?;
+            encode_epoch(&mut out.frame, epoch, &part);
             if out.frame.len() >= FRAME_BYTES {
                 out.end_frame()?;
             }
@@ -74,7 +76,7 @@ impl EpochFile {
     pub(crate) fn open(
         files: &dyn Files,
         number: u64,
-        mut visit: impl FnMut(EpochKey, &EpochPosition),
+        mut visit: impl FnMut(Epoch, &EpochPosition),
     ) -> Result<Self, StoreError> {
         let mut frames = FrameReader::open(files, &name(number), number, &FORMAT)?;
         frames.load()?;
@@ -109,12 +111,12 @@ impl EpochFile {
     }
 
     /// The only frame that can have an epoch.
-    fn frame_of(&self, key: EpochKey) -> usize {
+    fn frame_of(&self, key: Epoch) -> usize {
         let after = self.index.partition_point(|(first, _)| *first <= key);
         after.saturating_sub(1)
     }
 
-    fn read(&self, frame: usize) -> Result<Vec<(EpochKey, EpochPosition)>, StoreError> {
+    fn read(&self, frame: usize) -> Result<Vec<(Epoch, EpochPosition)>, StoreError> {
         let Some(&(_, offset)) = self.index.get(frame) else {
             return Ok(Vec::new());
         };
@@ -126,7 +128,7 @@ impl EpochFile {
     /// Looks an epoch up. Epochs that are looked up in ascending order read each frame once.
     pub(crate) fn get(
         &self,
-        key: EpochKey,
+        key: Epoch,
         loaded: &mut LoadedFrame,
     ) -> Result<Option<EpochPosition>, StoreError> {
         let frame = self.frame_of(key);
@@ -138,10 +140,7 @@ impl EpochFile {
     }
 
     /// The epochs that follow `after`, ascending.
-    pub(crate) fn after(
-        self: Arc<Self>,
-        after: Option<EpochKey>,
-    ) -> impl Iterator<Item = ReadEpoch> {
+    pub(crate) fn after(self: Arc<Self>, after: Option<Epoch>) -> impl Iterator<Item = ReadEpoch> {
         let first = after.map_or(0, |key| self.frame_of(key));
         (first..self.index.len()).flat_map(move |frame| {
             let (epochs, error) = match self.read(frame) {
@@ -160,11 +159,11 @@ impl EpochFile {
 #[derive(Default)]
 pub(crate) struct LoadedFrame {
     frame: Option<usize>,
-    epochs: Vec<(EpochKey, EpochPosition)>,
+    epochs: Vec<(Epoch, EpochPosition)>,
 }
 
 /// The epochs of the frame that was loaded last.
-fn decode(frames: &FrameReader) -> Result<Vec<(EpochKey, EpochPosition)>, StoreError> {
+fn decode(frames: &FrameReader) -> Result<Vec<(Epoch, EpochPosition)>, StoreError> {
     let (mut cursor, mut epochs) = (Cursor::new(&frames.frame), Vec::new());
     while cursor.remaining() > 0 {
         let epoch = next_epoch(&mut cursor).filter(|(_, part)| part.sequences.beyond().is_empty());

@@ -32,7 +32,6 @@ impl PartialOrd for Key {
 impl Key {
     /// Makes the key of one item of a tenant.
     #[inline]
-    #[must_use]
     pub fn new(tenant: TenantNumber, hash: &ItemHash) -> Self {
         let mut bytes = [0; KEY_BYTES];
         let (head, tail) = bytes.split_at_mut(4);
@@ -50,7 +49,6 @@ impl Key {
 
     /// The tenant's number.
     #[inline]
-    #[must_use]
     pub fn tenant(&self) -> TenantNumber {
         let [a, b, c, d, ..] = self.0;
         TenantNumber(u32::from_be_bytes([a, b, c, d]))
@@ -58,7 +56,6 @@ impl Key {
 
     /// The item's hash.
     #[inline]
-    #[must_use]
     pub fn hash(&self) -> ItemHash {
         let [_, _, _, _, hash @ ..] = self.0;
         ItemHash(hash)

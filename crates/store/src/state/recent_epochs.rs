@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 
-use headcount_model::{Epoch, Partition};
+use headcount_replication::Epoch;
 
 /// Maximum epochs in the list. About as many have to change between two answers to the same node
 /// before that node needs a whole position.
@@ -19,14 +19,14 @@ const RECENT_MAX: usize = 4_096;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RecentEpochs {
     /// Ascending by commit.
-    changes: VecDeque<(u64, (Partition, Epoch))>,
+    changes: VecDeque<(u64, Epoch)>,
     /// The last commit whose changes may be missing from the list.
     forgotten: u64,
 }
 
 impl RecentEpochs {
     /// Records that `commit`, the last one so far, changed an epoch.
-    pub(crate) fn note(&mut self, commit: u64, epoch: (Partition, Epoch)) {
+    pub(crate) fn note(&mut self, commit: u64, epoch: Epoch) {
         // Epochs that are in use are near the end.
         if let Some(at) = self.changes.iter().rposition(|(_, of)| *of == epoch) {
             self.changes.remove(at);
@@ -40,7 +40,7 @@ impl RecentEpochs {
     }
 
     /// Records that `commit`, the last one so far, changed these epochs, which may be very many.
-    pub(crate) fn note_all(&mut self, commit: u64, epochs: &[(Partition, Epoch)]) {
+    pub(crate) fn note_all(&mut self, commit: u64, epochs: &[Epoch]) {
         if epochs.len() > RECENT_MAX / 16 {
             self.changes.clear();
             self.forgotten = commit;
@@ -52,17 +52,14 @@ impl RecentEpochs {
     }
 
     /// The epochs that changed after `commit`, last first; `None` if some of them are forgotten.
-    pub(crate) fn since(
-        &self,
-        commit: u64,
-    ) -> Option<impl Iterator<Item = (Partition, Epoch)> + '_> {
+    pub(crate) fn since(&self, commit: u64) -> Option<impl Iterator<Item = Epoch> + '_> {
         let changes = self.changes.iter().rev();
         let later = changes.take_while(move |&&(of, _)| of > commit);
         (commit >= self.forgotten).then(|| later.map(|&(_, epoch)| epoch))
     }
 
     /// Forgets the changes up to the last change of an epoch that `is_cold`.
-    pub(crate) fn forget(&mut self, is_cold: impl Fn((Partition, Epoch)) -> bool) {
+    pub(crate) fn forget(&mut self, is_cold: impl Fn(Epoch) -> bool) {
         if let Some(at) = self.changes.iter().rposition(|&(_, epoch)| is_cold(epoch)) {
             self.forgotten = self.changes[at].0;
             self.changes.drain(..=at);
@@ -70,12 +67,12 @@ impl RecentEpochs {
     }
 
     /// The listed epochs, beginning with the one that changed last.
-    pub(crate) fn last_first(&self) -> impl Iterator<Item = (Partition, Epoch)> {
+    pub(crate) fn last_first(&self) -> impl Iterator<Item = Epoch> {
         self.changes.iter().rev().map(|&(_, epoch)| epoch)
     }
 
     /// The epoch that changed last.
-    pub(crate) fn last(&self) -> Option<(Partition, Epoch)> {
+    pub(crate) fn last(&self) -> Option<Epoch> {
         self.last_first().next()
     }
 }
@@ -88,8 +85,8 @@ mod tests {
 
     use super::*;
 
-    fn key(epoch: usize) -> (Partition, Epoch) {
-        (Partition(0), Epoch(epoch as u128))
+    fn key(epoch: usize) -> Epoch {
+        Epoch(epoch as u128)
     }
 
     proptest! {

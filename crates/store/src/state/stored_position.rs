@@ -6,13 +6,10 @@
 
 use std::sync::Arc;
 
-use super::epoch_file::{EpochFile, LoadedFrame};
+use super::epoch_file::{EpochFile, LoadedFrame, ReadEpoch};
 use crate::StoreError;
 use crate::fs::vfs::Files;
-use headcount_model::{EpochKey, EpochPosition, EpochsDigest, Position, Requirement};
-
-/// An epoch with its part of the position, or why it can't be read.
-pub type ReadEpoch = Result<(EpochKey, EpochPosition), StoreError>;
+use headcount_replication::{Epoch, EpochPosition, EpochsDigest, Position, Requirement};
 
 /// The applied batches of one commit. Copies share most of it.
 ///
@@ -46,51 +43,46 @@ impl From<Position> for StoredPosition {
 
 impl StoredPosition {
     /// The live epochs: at least those with holes, and those that changed last.
-    #[must_use]
     pub fn live(&self) -> &Position {
         &self.live
     }
 
     /// The digest of the cold epochs; `None` if there are none.
-    #[must_use]
     pub fn cold(&self) -> Option<EpochsDigest> {
         (self.cold.epochs() > 0).then_some(self.cold)
     }
 
     /// The number of epochs.
-    #[must_use]
     pub fn len(&self) -> u64 {
         self.live.len() as u64 + self.cold.epochs()
     }
 
     /// Whether no batch was ever applied.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.live.is_empty() && self.cold.epochs() == 0
     }
 
     /// Whether an epoch is live.
-    #[must_use]
-    pub fn is_live(&self, (partition, epoch): EpochKey) -> bool {
-        self.live.get(partition, epoch).is_some()
+    pub fn is_live(&self, epoch: Epoch) -> bool {
+        self.live.get(epoch).is_some()
     }
 
     /// The part of one epoch.
     ///
     /// # Errors
     /// When the disk cannot be read.
-    pub fn get(&self, key: EpochKey) -> Result<Option<EpochPosition>, StoreError> {
-        self.look_up(key, &mut LoadedFrame::default())
+    pub fn get(&self, epoch: Epoch) -> Result<Option<EpochPosition>, StoreError> {
+        self.look_up(epoch, &mut LoadedFrame::default())
     }
 
     fn look_up(
         &self,
-        key: EpochKey,
+        epoch: Epoch,
         loaded: &mut LoadedFrame,
     ) -> Result<Option<EpochPosition>, StoreError> {
-        match (self.live.get(key.0, key.1), &self.file) {
+        match (self.live.get(epoch), &self.file) {
             (Some(part), _) => Ok(Some(part.into_owned())),
-            (None, Some(file)) => file.get(key, loaded),
+            (None, Some(file)) => file.get(epoch, loaded),
             (None, None) => Ok(None),
         }
     }
@@ -101,9 +93,9 @@ impl StoredPosition {
     /// When the disk cannot be read.
     pub fn part_of(&self, named: &Requirement) -> Result<Requirement, StoreError> {
         let (mut held, mut loaded) = (Requirement::default(), LoadedFrame::default());
-        for (partition, epoch, _) in named.iter() {
-            if let Some(part) = self.look_up((partition, epoch), &mut loaded)? {
-                held.add_all(partition, epoch, &part.sequences);
+        for (epoch, _) in named.iter() {
+            if let Some(part) = self.look_up(epoch, &mut loaded)? {
+                held.add_all(epoch, &part.sequences);
             }
         }
         Ok(held)
@@ -117,8 +109,8 @@ impl StoredPosition {
     pub fn digest_without(&self, named: &Requirement) -> Result<EpochsDigest, StoreError> {
         let mut digest = self.cold;
         digest.add_all(&self.live.requirement());
-        for (partition, epoch, sequences) in self.part_of(named)?.iter() {
-            digest.remove((partition, epoch), sequences);
+        for (epoch, sequences) in self.part_of(named)?.iter() {
+            digest.remove(epoch, sequences);
         }
         Ok(digest)
     }
@@ -127,29 +119,29 @@ impl StoredPosition {
     ///
     /// # Errors
     /// When the disk cannot be read.
-    pub fn cold_page(
-        &self,
-        after: Option<EpochKey>,
-        limit: usize,
-    ) -> Result<Requirement, StoreError> {
+    pub fn cold_page(&self, after: Option<Epoch>, limit: usize) -> Result<Requirement, StoreError> {
         let mut page = Requirement::default();
         for epoch in self.cold_after(after).take(limit) {
-            let ((partition, epoch), part) = epoch?;
-            page.add_all(partition, epoch, &part.sequences);
+            let (epoch, part) = epoch?;
+            page.add_all(epoch, &part.sequences);
         }
         Ok(page)
     }
 
-    fn cold_after(&self, after: Option<EpochKey>) -> impl Iterator<Item = ReadEpoch> + use<> {
+    fn cold_after(&self, after: Option<Epoch>) -> impl Iterator<Item = ReadEpoch> + use<> {
         let (file, position) = (self.file.clone(), self.clone());
         let stored = file.into_iter().flat_map(move |file| file.after(after));
-        stored.filter(move |epoch| !epoch.as_ref().is_ok_and(|(key, _)| position.is_live(*key)))
+        stored.filter(move |epoch| {
+            !epoch
+                .as_ref()
+                .is_ok_and(|(epoch, _)| position.is_live(*epoch))
+        })
     }
 
     /// All epochs, ascending.
     pub fn epochs(&self) -> impl Iterator<Item = ReadEpoch> + Send + use<> {
         let live = self.live.iter();
-        let live = live.map(|(partition, epoch, part)| ((partition, epoch), part.into_owned()));
+        let live = live.map(|(epoch, part)| (epoch, part.into_owned()));
         let mut live = live.collect::<Vec<_>>().into_iter().peekable();
         let mut cold = self.cold_after(None).peekable();
         std::iter::from_fn(move || match (live.peek(), cold.peek()) {
@@ -168,17 +160,17 @@ impl StoredPosition {
     pub fn whole(&self) -> Result<Position, StoreError> {
         let mut whole = self.live.clone();
         for epoch in self.cold_after(None) {
-            let ((partition, epoch), part) = epoch?;
-            whole.set(partition, epoch, part);
+            let (epoch, part) = epoch?;
+            whole.set(epoch, part);
         }
         Ok(whole)
     }
 
     /// Adds the cold epochs of the file `number` to the live ones of its manifest's checkpoint.
     pub(crate) fn open_cold(&mut self, files: &dyn Files, number: u64) -> Result<(), StoreError> {
-        let file = EpochFile::open(files, number, |key, part| {
-            if !self.is_live(key) {
-                self.cold.add(key, &part.sequences);
+        let file = EpochFile::open(files, number, |epoch, part| {
+            if !self.is_live(epoch) {
+                self.cold.add(epoch, &part.sequences);
             }
         })?;
         self.file = Some(Arc::new(file));
@@ -186,24 +178,24 @@ impl StoredPosition {
     }
 
     /// Makes an epoch live, unless it is. `part` is what [`Self::get`] returns for it.
-    pub(crate) fn revive(&mut self, key: EpochKey, part: EpochPosition) {
-        if !self.is_live(key) {
-            tracing::debug!(epoch = %key.1, "cold epoch is live again");
-            self.cold.remove(key, &part.sequences);
-            self.live.set(key.0, key.1, part);
+    pub(crate) fn revive(&mut self, epoch: Epoch, part: EpochPosition) {
+        if !self.is_live(epoch) {
+            tracing::debug!(epoch = %epoch, "cold epoch is live again");
+            self.cold.remove(epoch, &part.sequences);
+            self.live.set(epoch, part);
         }
     }
 
     /// Adds everything that `other` contains. Returns the epochs that changed, which are live.
     pub(crate) fn union_with(&mut self, other: &Position) -> Result<Position, StoreError> {
         let (mut changed, mut loaded) = (Position::default(), LoadedFrame::default());
-        for (partition, epoch, theirs) in other.iter() {
-            match self.look_up((partition, epoch), &mut loaded)? {
+        for (epoch, theirs) in other.iter() {
+            match self.look_up(epoch, &mut loaded)? {
                 Some(ours) if ours.sequences.includes(&theirs.sequences) => continue,
-                Some(ours) => self.revive((partition, epoch), ours),
+                Some(ours) => self.revive(epoch, ours),
                 None => {}
             }
-            changed.set(partition, epoch, theirs.into_owned());
+            changed.set(epoch, theirs.into_owned());
         }
         self.live.union_with(&changed);
         Ok(changed)
@@ -211,11 +203,11 @@ impl StoredPosition {
 
     /// Frees the epochs that a new file has, unless they changed while it was written.
     pub(crate) fn note_spill(&mut self, spill: &EpochSpill) {
-        self.live = self.live.filtered(|(partition, epoch), part| {
-            let is_unchanged = spill.before.get(partition, epoch).as_deref() == Some(part);
-            let is_cold = is_unchanged && spill.kept.get(partition, epoch).is_none();
+        self.live = self.live.filtered(|epoch, part| {
+            let is_unchanged = spill.before.get(epoch).as_deref() == Some(part);
+            let is_cold = is_unchanged && spill.kept.get(epoch).is_none();
             if is_cold {
-                self.cold.add((partition, epoch), &part.sequences);
+                self.cold.add(epoch, &part.sequences);
             }
             !is_cold
         });

@@ -7,12 +7,12 @@
 use std::collections::BinaryHeap;
 use std::ops::Range;
 
-use headcount_model::{ErasedTenants, GroupName, Partition, Partitioning};
+use headcount_model::{ErasedTenants, GroupName};
 
 use super::key_totals::KeyTotals;
 use crate::util::hash::{name_hash, random};
 use crate::util::hash_index::HashIndex;
-use crate::{GroupCounts, WriteBatch};
+use crate::{GroupCount, WriteBatch};
 
 /// Memory of a tenant in bytes: its name, its count, its slots in an index that is half full, and
 /// a share of what doubling leaves unused.
@@ -26,15 +26,13 @@ pub struct TenantNumber(pub u32);
 
 /// See the module documentation.
 pub(crate) struct Tenants {
-    partitioning: Partitioning,
     names: Vec<GroupName>,
     /// Numbers by the hash of the name. A table with room for all tenants that a memtable can have
     /// would mostly be empty, and would not fit into the processor's caches.
     numbers: HashIndex,
     /// Random, so that clients cannot choose names that collide.
     seeds: (u64, u64),
-    /// Counts by tenant and partition: a tenant's counts start at its number times the number of
-    /// partitions.
+    /// Counts by number.
     counts: Vec<u64>,
     long_names_bytes: usize,
     has_other_kinds: bool,
@@ -48,9 +46,8 @@ pub(crate) fn long_name_bytes(name: &GroupName) -> usize {
 
 impl Tenants {
     /// Makes a table that holds `capacity` tenants before it grows.
-    pub(crate) fn with_capacity(capacity: usize, partitioning: Partitioning) -> Self {
+    pub(crate) fn with_capacity(capacity: usize) -> Self {
         Self {
-            partitioning,
             names: Vec::new(),
             // With room, nearly every guess is right.
             numbers: HashIndex::new(2 * capacity, []),
@@ -64,11 +61,6 @@ impl Tenants {
     /// Makes the system provide the memory of the empty index now.
     pub(crate) fn populate(&mut self) {
         self.numbers.populate();
-    }
-
-    /// The partitioning of the counts.
-    pub(crate) fn partitioning(&self) -> Partitioning {
-        self.partitioning
     }
 
     /// The number of tenants.
@@ -146,18 +138,9 @@ impl Tenants {
         }
     }
 
-    /// Adds a tenant's counts to `sum`, which has one for each partition.
-    pub(crate) fn add_to(&self, sum: &mut [u64], tenant: &str) {
-        if let Some(number) = self.number(tenant) {
-            add_up(sum, self.counts_of(number));
-        }
-    }
-
-    /// The counts of a tenant, by partition.
-    pub(crate) fn counts_of(&self, number: TenantNumber) -> &[u64] {
-        let partitions = usize::from(self.partitioning.count());
-        let start = number.0 as usize * partitions;
-        &self.counts[start..start + partitions]
+    /// The count of a tenant.
+    pub(crate) fn count_of(&self, number: TenantNumber) -> u64 {
+        self.counts[number.0 as usize]
     }
 
     /// The numbers of the keys that `erased` hides.
@@ -171,20 +154,15 @@ impl Tenants {
 
     /// The numbers of the keys of some groups.
     pub(crate) fn totals(&self, is_wanted: impl Fn(&GroupName) -> bool) -> KeyTotals {
-        let counts = self.counts.chunks(usize::from(self.partitioning.count()));
-        let groups = self
-            .names
-            .iter()
-            .zip(counts)
-            .filter(|(group, _)| is_wanted(group));
-        KeyTotals::of(groups.map(|(name, counts)| (name, counts.iter().sum())))
+        let groups = self.names.iter().zip(self.counts.iter().copied());
+        KeyTotals::of(groups.filter(|(group, _)| is_wanted(group)))
     }
 
     /// Adds the tenants and the counts of a commit.
     pub(crate) fn apply(&mut self, staged: &WriteBatch) {
         self.extend(staged.tenants());
-        for (number, partition, added) in staged.added() {
-            self.count(number, partition, added);
+        for (number, added) in staged.added() {
+            self.count(number, added);
         }
     }
 
@@ -206,25 +184,22 @@ impl Tenants {
         self.long_names_bytes += names.iter().map(long_name_bytes).sum::<usize>();
         self.has_other_kinds |= names.iter().any(|name| !name.is_ids());
         self.names.extend_from_slice(names);
-        self.counts
-            .resize(end * usize::from(self.partitioning.count()), 0);
+        self.counts.resize(end, 0);
     }
 
     /// Adds to a tenant's count.
-    pub(crate) fn count(&mut self, number: TenantNumber, partition: Partition, added: u64) {
-        let partitions = usize::from(self.partitioning.count());
-        let at = number.0 as usize * partitions + usize::from(partition.0);
-        if let Some(count) = self.counts.get_mut(at) {
+    pub(crate) fn count(&mut self, number: TenantNumber, added: u64) {
+        if let Some(count) = self.counts.get_mut(number.0 as usize) {
             *count += added;
         }
     }
 
     /// Copies names and counts, by number.
     pub(crate) fn copy(&self) -> TenantsCopy {
-        TenantsCopy::new(self.partitioning, self.names.clone(), self.counts.clone())
+        TenantsCopy::new(self.names.clone(), self.counts.clone())
     }
 
-    /// The counts of all tenants, by number and partition.
+    /// The counts of all tenants, by number.
     pub(crate) fn counts(&self) -> &[u64] {
         &self.counts
     }
@@ -232,12 +207,12 @@ impl Tenants {
     /// Lists up to `limit` tenants in ascending byte order, beginning with the first for which
     /// `is_before` is false.
     #[cfg(any(test, feature = "test-util"))]
-    pub(crate) fn list(&self, is_before: impl Fn(&str) -> bool, limit: usize) -> Vec<GroupCounts> {
+    pub(crate) fn list(&self, is_before: impl Fn(&str) -> bool, limit: usize) -> Vec<GroupCount> {
         let mut least = BinaryHeap::new();
         self.keep_least(0..self.len(), is_before, &mut least, limit);
         let listed = least.into_sorted_vec().into_iter();
         listed
-            .map(|(name, number)| (name, self.counts_of(number).into()))
+            .map(|(name, number)| (name, self.count_of(number)))
             .collect()
     }
 
@@ -263,33 +238,16 @@ impl Tenants {
     }
 }
 
-/// Adds counts to sums, partition by partition.
-pub(crate) fn add_up(sums: &mut [u64], counts: &[u64]) {
-    let both = sums.iter_mut().zip(counts);
-    both.for_each(|(sum, count)| *sum += count);
-}
-
-/// Subtracts voids from ids, partition by partition.
-pub(crate) fn take_off(ids: &mut [u64], voids: &[u64]) {
-    let both = ids.iter_mut().zip(voids);
-    both.for_each(|(ids, voids)| *ids = ids.saturating_sub(*voids));
-}
-
 /// The tenants of a memtable at one moment.
 pub(crate) struct TenantsCopy {
-    partitioning: Partitioning,
     names: Vec<GroupName>,
     counts: Vec<u64>,
 }
 
 impl TenantsCopy {
     /// Makes it from [`Tenants::names`] and [`Tenants::counts`] of the same commit.
-    pub(crate) fn new(partitioning: Partitioning, names: Vec<GroupName>, counts: Vec<u64>) -> Self {
-        Self {
-            partitioning,
-            names,
-            counts,
-        }
+    pub(crate) fn new(names: Vec<GroupName>, counts: Vec<u64>) -> Self {
+        Self { names, counts }
     }
 
     /// The names, by number.
@@ -298,10 +256,8 @@ impl TenantsCopy {
     }
 
     /// The tenants with their counts, ascending.
-    pub(crate) fn into_sorted(self) -> Vec<GroupCounts> {
-        let partitions = usize::from(self.partitioning.count());
-        let counts = self.counts.chunks(partitions).map(Into::into);
-        let mut tenants: Vec<GroupCounts> = self.names.into_iter().zip(counts).collect();
+    pub(crate) fn into_sorted(self) -> Vec<GroupCount> {
+        let mut tenants: Vec<GroupCount> = self.names.into_iter().zip(self.counts).collect();
         tenants.sort_unstable();
         tenants
     }
@@ -310,7 +266,7 @@ impl TenantsCopy {
 #[cfg(any(test, feature = "test-util"))]
 impl From<TenantsCopy> for Tenants {
     fn from(copy: TenantsCopy) -> Self {
-        let mut tenants = Self::with_capacity(copy.names.len(), copy.partitioning);
+        let mut tenants = Self::with_capacity(copy.names.len());
         tenants.extend(&copy.names);
         tenants.counts = copy.counts;
         tenants

@@ -5,7 +5,8 @@
 
 use hashbrown::HashMap;
 
-use headcount_model::{BatchId, ErasedTenants, GroupName, Horizon, ItemHash, Partition};
+use headcount_model::{ErasedTenants, GroupName, Horizon, ItemHash};
+use headcount_replication::BatchId;
 
 use super::key_totals::KeyTotals;
 use super::tenants::Tenants;
@@ -17,7 +18,7 @@ use crate::{Key, StoreError, TenantNumber};
 pub(crate) struct WriteBatch {
     tenants: Vec<GroupName>,
     numbers: HashMap<GroupName, TenantNumber>,
-    added: Vec<(TenantNumber, Partition, u64)>,
+    added: Vec<(TenantNumber, u64)>,
     readings: Vec<(GroupName, ItemHash)>,
     records: Vec<(BatchId, u32)>,
     complete: Option<bool>,
@@ -55,6 +56,21 @@ impl WriteBatch {
             .or_else(|| self.numbers.get(group).copied())
     }
 
+    /// Like [`Self::number`] for each of `groups`, but waits for many cache misses at a time.
+    pub(crate) fn numbers<'n>(
+        &'n self,
+        groups: &'n [GroupName],
+        committed: &Tenants,
+    ) -> impl Iterator<Item = Option<TenantNumber>> + use<'n> {
+        let (unknown, mut numbers) = (TenantNumber(u32::MAX), Vec::new());
+        committed.numbers(groups.iter(), unknown, &mut numbers);
+        numbers.into_iter().zip(groups).map(move |(number, group)| {
+            (number != unknown)
+                .then_some(number)
+                .or_else(|| self.numbers.get(group).copied())
+        })
+    }
+
     /// The name of the group with this number, committed or new.
     pub(crate) fn name<'t>(
         &'t self,
@@ -84,7 +100,7 @@ impl WriteBatch {
             renumber(&mut number);
             *key = key.with(number);
         }
-        for (number, ..) in &mut self.added {
+        for (number, _) in &mut self.added {
             renumber(number);
         }
         let numbers = self.tenants.iter().cloned().zip((0..).map(TenantNumber));
@@ -93,33 +109,18 @@ impl WriteBatch {
 
     /// Adds to a tenant's count.
     #[inline]
-    pub(crate) fn add(&mut self, number: TenantNumber, partition: Partition, added: u64) {
+    pub(crate) fn add(&mut self, number: TenantNumber, added: u64) {
         match self.added.last_mut() {
             _ if added == 0 => {}
-            Some((last, of, sum)) if (*last, *of) == (number, partition) => *sum += added,
-            _ => self.added.push((number, partition, added)),
+            Some((last, sum)) if *last == number => *sum += added,
+            _ => self.added.push((number, added)),
         }
     }
 
-    /// Adds keys to the counts of their tenants. A key counts for the partition that its item
-    /// belongs to, in which a recount finds it.
-    pub(crate) fn count_keys(&mut self, committed: &Tenants, keys: &[Key]) {
-        let partitioning = committed.partitioning();
-        if let Some(only) = partitioning.only() {
-            for key in keys {
-                self.add(key.tenant(), only, 1);
-            }
-            return;
-        }
-        for keys in keys.chunk_by(|one, next| one.tenant() == next.tenant()) {
-            let Some(number) = keys.first().map(Key::tenant) else {
-                continue;
-            };
-            let name = name_of(number, committed, &self.tenants).map(GroupName::as_str);
-            let of_tenant = partitioning.of_tenant(name.unwrap_or_default());
-            for key in keys {
-                self.add(number, of_tenant.of(&key.hash()), 1);
-            }
+    /// Adds keys to the counts of their tenants.
+    pub(crate) fn count_keys(&mut self, keys: &[Key]) {
+        for key in keys {
+            self.add(key.tenant(), 1);
         }
     }
 
@@ -153,8 +154,8 @@ impl WriteBatch {
         &self.tenants
     }
 
-    /// Added counts, in any order. Several entries of one tenant and partition add up.
-    pub(crate) fn added(&self) -> impl Iterator<Item = (TenantNumber, Partition, u64)> {
+    /// Added counts, in any order. Several entries of one tenant add up.
+    pub(crate) fn added(&self) -> impl Iterator<Item = (TenantNumber, u64)> {
         self.added.iter().copied()
     }
 
@@ -165,7 +166,7 @@ impl WriteBatch {
     ) -> impl Iterator<Item = (&'t GroupName, u64)> {
         let name = |number: TenantNumber| committed.names().get(number.0 as usize);
         self.added()
-            .filter_map(move |(number, _, added)| Some((name(number)?, added)))
+            .filter_map(move |(number, added)| Some((name(number)?, added)))
     }
 
     /// The totals of the added keys. Their groups must already be in `committed`.
@@ -174,7 +175,7 @@ impl WriteBatch {
             KeyTotals::of(self.added_by_name(committed))
         } else {
             // With only ids, there is no need to check the kind of each group.
-            KeyTotals::of_ids(self.added().map(|(.., added)| added).sum())
+            KeyTotals::of_ids(self.added().map(|(_, added)| added).sum())
         }
     }
 

@@ -7,6 +7,8 @@
 //! says what is wrong with them. The error for a damaged file needs its path and an offset, which
 //! only the caller knows. Both decoders share no more than the taking of bytes.
 
+use headcount_model::SolePartition;
+
 /// Declares a struct of numbers and its layout: the fields one after the other, little-endian.
 macro_rules! layout {
     ($(#[$meta:meta])* $vis:vis struct $name:ident {
@@ -125,6 +127,11 @@ impl<'a> Cursor<'a> {
     #[inline]
     pub(crate) fn u8(&mut self) -> Option<u8> {
         self.array::<1>().map(|[byte]| byte)
+    }
+
+    /// Reads the number of a store's partitions, which must be [`SolePartition::COUNT`].
+    pub(crate) fn partition_count(&mut self) -> Option<()> {
+        (self.u16()? == SolePartition::COUNT).then_some(())
     }
 
     /// A byte that is 0 or 1.

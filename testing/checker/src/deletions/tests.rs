@@ -49,6 +49,7 @@ fn right(ledger: &mut Ledger, how: impl Fn(Read) -> Read) -> Vec<u64> {
 fn an_attempted_deletion_may_be_visible_and_a_required_one_must_be() {
     for (change, left) in [(void(), 1), (Change::Erase("t".to_owned()), 0)] {
         let mut ledger = ledger();
+        ledger.has_older_coordinators = true;
         ledger.deletions.attempt(&change);
         ledger.deletions.refuse(&change);
         assert_eq!(right(&mut ledger, |read| read), [2]);

@@ -20,7 +20,6 @@ impl Readings {
     /// Checks an answer with the status 410.
     pub fn judge_refusal(&self, read: &MeterRead) -> Result<(), String> {
         (read.from_s < self.horizons.attempted_s)
-            .then_some(())
             .ok_or_else(|| format!("{} is refused, but has not expired", read.path))
     }
 }

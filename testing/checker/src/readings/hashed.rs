@@ -80,7 +80,6 @@ impl Readings {
             let bounds = certain.len() as u128..=allowed.len() as u128;
             shown
                 .is_some_and(|count| bounds.contains(&count))
-                .then_some(())
                 .ok_or_else(|| format!("{models:?} must have {bounds:?} users in {answer}"))
         };
         for model in MODELS {
@@ -123,7 +122,6 @@ impl Readings {
         let shown = shown.ok_or_else(|| format!("{} answers {answer}", read.path))?;
         self.possible_digests(read)
             .is_none_or(|digests| digests.contains(&shown))
-            .then_some(())
             .ok_or_else(|| format!("no possible versions have the digest in {answer}"))
     }
 }

@@ -340,9 +340,7 @@ impl Readings {
             let shown = shown.filter(|sum| (least..=most).contains(sum));
             sum += shown.ok_or(format!("{model:?} must be {least} to {most} in {answer}"))?;
         }
-        (total(answer) == Some(sum))
-            .then_some(())
-            .ok_or(format!("groups do not add up in {answer}"))
+        (total(answer) == Some(sum)).ok_or(format!("groups do not add up in {answer}"))
     }
 }
 

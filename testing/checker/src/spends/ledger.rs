@@ -43,8 +43,6 @@ pub struct SpendFigures {
     pub unknown: u64,
     /// Quotas whose stored readings were right.
     pub verified: u64,
-    /// Verified quotas that were exceeded only by spends with unknown outcomes.
-    pub exceeded_by_unknown: u64,
 }
 
 /// What is known about the quotas, by their numbers.
@@ -96,12 +94,8 @@ impl SpendLedger {
     }
 
     fn verify(&mut self, quota: u64, stored: &BTreeMap<String, u64>) -> Result<(), SpendViolation> {
-        let quota = &self.quotas[&quota];
-        let excess = quota.verify(stored)?;
+        self.quotas[&quota].verify(stored)?;
         self.figures.verified += 1;
-        if quota.admitted() <= QUOTA_MAX && excess > 0 {
-            self.figures.exceeded_by_unknown += 1;
-        }
         Ok(())
     }
 }
@@ -128,9 +122,10 @@ mod tests {
     }
 
     #[test]
-    fn only_unknown_outcomes_may_exceed_a_quota() {
+    fn no_outcome_may_exceed_a_quota() {
         let (mut ledger, new) = (SpendLedger::default(), Outcome::New(QUOTA_MAX));
-        race(&mut ledger, 0, Outcome::Unknown).unwrap();
+        let error = race(&mut ledger, 0, Outcome::Unknown).unwrap_err();
+        assert_eq!(error, "quota 0: 120 are stored, above the limit of 60");
         let error = race(&mut ledger, 2, new).unwrap_err();
         assert!(
             error.starts_with("quota 2: spends answered as new"),
@@ -139,8 +134,6 @@ mod tests {
         let figures = SpendFigures {
             new: 3,
             unknown: 1,
-            verified: 1,
-            exceeded_by_unknown: 1,
             ..SpendFigures::default()
         };
         assert_eq!(ledger.figures, figures);

@@ -1,8 +1,7 @@
 //! The spends against one hard limit, and which decisions are right for them.
 //!
-//! Invariant: spends answered as new never exceed the limit together, and only spends with an
-//! unknown outcome take the stored total above the limit. An [`Exception`] suspends only the rules
-//! that its cause can break.
+//! Invariant: the stored spends never exceed the limit together, whatever their answers were. An
+//! [`Exception`] suspends only the rules that its cause can break.
 
 mod ledger;
 #[cfg(test)]
@@ -82,8 +81,8 @@ pub enum SpendViolation {
     Lost(String),
     #[error("{0} is stored, but was refused each time, or never attempted with this amount")]
     Unadmitted(String),
-    #[error("{sum} are stored without an unknown outcome, above the limit of {max}")]
-    UnexplainedExcess { sum: u64, max: u64 },
+    #[error("{sum} are stored, above the limit of {max}")]
+    Excess { sum: u64, max: u64 },
 }
 
 /// All attempts of one id.
@@ -96,12 +95,6 @@ struct Spend {
     acknowledged: u32,
     /// The total with which the id was answered as new.
     new_total: Option<u64>,
-}
-
-impl Spend {
-    fn has_unknown_outcome(&self) -> bool {
-        self.unrefused > self.acknowledged
-    }
 }
 
 /// An attempt that has begun. Its outcome is unknown until it is judged.
@@ -219,7 +212,7 @@ impl Quota {
     }
 
     /// Checks the amounts by id that a strong read lists after the last answer. Returns by how much
-    /// they exceed the limit.
+    /// they exceed the limit, which only an exception allows.
     pub fn verify(&self, stored: &BTreeMap<String, u64>) -> Result<u64, SpendViolation> {
         for (id, &amount) in stored {
             let spend = self.spends.get(id);
@@ -232,14 +225,14 @@ impl Quota {
                 return Err(SpendViolation::Lost(id.clone()));
             }
         }
+        let sum: u64 = stored.values().sum();
         if self.exception.is_none() {
-            let sum = self.sum(|id, spend| stored.contains_key(id) && !spend.has_unknown_outcome());
             if sum > self.max {
-                return Err(SpendViolation::UnexplainedExcess { sum, max: self.max });
+                return Err(SpendViolation::Excess { sum, max: self.max });
             }
             self.verify_order()?;
         }
-        Ok(stored.values().sum::<u64>().saturating_sub(self.max))
+        Ok(sum.saturating_sub(self.max))
     }
 
     /// Finds races far below the limit too: each new spend's total includes the new spends before

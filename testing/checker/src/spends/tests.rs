@@ -91,15 +91,12 @@ fn admitted_spends_are_stored_and_refused_ones_are_not() {
 }
 
 #[test]
-fn only_unknown_outcomes_explain_an_excess() {
+fn an_unknown_outcome_does_not_excuse_an_excess() {
     let late = [("a", 6, Unknown), ("b", 7, New(7)), ("a", 6, Refused(7))];
     let quota = serial(None, &late).unwrap();
     assert_eq!(verify(&quota, &[("b", 7)]), Ok(0));
-    assert_eq!(verify(&quota, &[("a", 6), ("b", 7)]), Ok(3));
-    let repeat = ("a", 6, Repeat(13));
-    let quota = concurrent(None, &[repeat, repeat, ("b", 7, New(7))]).unwrap();
     let verified = verify(&quota, &[("a", 6), ("b", 7)]);
-    assert_eq!(verified, Err(Wrong::UnexplainedExcess { sum: 13, max: 10 }));
+    assert_eq!(verified, Err(Wrong::Excess { sum: 13, max: 10 }));
 }
 
 #[test]
@@ -107,6 +104,7 @@ fn a_loss_excuses_missing_spends_but_no_refused_ones() {
     let steps = [("a", 6, New(6)), ("b", 7, New(7)), ("c", 4, Refused(7))];
     let quota = serial(Some(Exception::Loss), &steps).unwrap();
     assert_eq!(verify(&quota, &[("b", 7)]), Ok(0));
+    assert_eq!(verify(&quota, &[("a", 6), ("b", 7)]), Ok(3));
     let verified = verify(&quota, &[("c", 4)]);
     assert_eq!(verified, Err(Wrong::Unadmitted("c".into())));
 }

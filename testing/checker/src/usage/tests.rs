@@ -72,6 +72,7 @@ fn a_late_event_may_move_an_id_but_neither_doubles_nor_loses_it() {
 #[test]
 fn usage_has_the_same_consistency_rules_as_counts() {
     let mut ledger = Ledger::new(2);
+    ledger.has_older_coordinators = true;
     let early = ledger.begin(second(Distinct));
     let token = ledger.posts_events(0, &[("a", 1)]);
     assert_eq!(ledger.judge(&early, &exact(usage(0, &[0]))), Ok(false));

@@ -3,10 +3,9 @@
 //! Invariant: after [`seed`], a thread always draws the same numbers in the same order.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 
-/// The error type. This generator never fails.
-pub type Error = Infallible;
+/// This generator never fails, but with `!` its callers would have unreachable code.
+pub type Error = std::fmt::Error;
 
 thread_local! {
     static STATE: Cell<u64> = const { Cell::new(0) };

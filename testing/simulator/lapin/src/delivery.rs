@@ -72,8 +72,9 @@ impl Acker {
                 .get()
                 .unacknowledged(self.channel.id, self.tag, options.multiple)
         };
-        for content in &of_it {
-            let step = Step::Acknowledges(&content.bytes);
+        for (queue, content) in &of_it {
+            let message = &content.bytes;
+            let step = Step::Acknowledges { queue, message };
             wire.node.witness(&wire.client, step);
         }
         wire.send().await?;

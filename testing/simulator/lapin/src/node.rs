@@ -52,7 +52,7 @@ pub enum Direction {
 #[derive(Debug, Clone, Copy)]
 pub enum Step<'a> {
     Publishes(&'a [u8]),
-    Acknowledges(&'a [u8]),
+    Acknowledges { queue: &'a str, message: &'a [u8] },
     Consumes { queue: &'a str },
     DeletesExchange(&'a str),
     CreatesExchange(&'a str),

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::duels::{SILENCE, duel, unannounced};
 use super::handovers::cut_from_counters;
-use super::{JITTER_MS, LOCK_QUEUE, ROUND_MS, holder};
+use super::{JITTER_MS, JOURNAL_QUEUE, LOCK_QUEUE, ROUND_MS, holder};
 use crate::cluster::{SimCluster, coordinator_name};
 use crate::hardship::BROKEN_MS;
 use crate::plan::Plan;
@@ -21,6 +21,8 @@ const HANG: Duration = Duration::from_secs(8);
 /// The share of faults that wait for an append to be in flight. A random moment rarely hits one.
 const DURING_APPEND_PERCENT: u64 = 70;
 const APPEND_WAIT: Duration = Duration::from_secs(3);
+/// About the length of a takeover.
+const TAKEOVER_MS: u64 = 30;
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
@@ -31,16 +33,20 @@ enum Fault {
     LosesConnection,
     /// The holder cannot reach the broker. Its appends, tokens and gets may arrive afterwards.
     IsCutOff,
+    /// As before, and the successor is killed or cut off during its takeover.
+    LosesSuccessor,
     IsPaused,
     /// The broker node with the lock's connection is down.
     LosesBrokerNode,
     /// The lock's queue has no majority. Gets and purges may take effect afterwards.
     LosesMajority,
     LosesCounters,
-    /// The holder's announcements are lost, so that a live holder is challenged.
+    /// The holder's announcements are lost between broker nodes, so a live holder is challenged.
     IsChallenged,
-    /// The announcements of all coordinators are lost.
+    /// The announcements of all coordinators are lost in that way.
     Duels,
+    /// The journal has no majority. Records may be stored afterwards.
+    JournalLosesMajority,
     /// An operator deletes the lock's queue, and the connection stays open.
     LosesQueue,
     /// The holder's answers to another coordinator are lost.
@@ -48,16 +54,19 @@ enum Fault {
 }
 
 /// A late append is the most dangerous case, so it is drawn most often.
-const FAULTS: [Fault; 14] = [
+const FAULTS: [Fault; 17] = [
     Fault::IsKilled,
     Fault::ShutsDown,
     Fault::LosesConnection,
     Fault::IsCutOff,
     Fault::IsCutOff,
     Fault::IsCutOff,
+    Fault::LosesSuccessor,
+    Fault::LosesSuccessor,
     Fault::IsPaused,
     Fault::LosesBrokerNode,
     Fault::LosesMajority,
+    Fault::JournalLosesMajority,
     Fault::LosesCounters,
     Fault::IsChallenged,
     Fault::Duels,
@@ -105,22 +114,26 @@ async fn strike(cluster: &SimCluster, fault: Fault, coordinators: usize) {
             sleep(HANG).await;
             broker.cut(&node.client, &[]);
         }
+        Fault::LosesSuccessor => {
+            broker.cut(&node.client, &[Direction::ToNode]);
+            lose_successor(cluster, coordinators, number).await;
+            broker.cut(&node.client, &[]);
+        }
         Fault::IsPaused => {
             node.supervisor.pause().begin();
             sleep(HANG).await;
             node.supervisor.pause().end();
         }
         Fault::LosesBrokerNode => lose_broker_node(cluster, &node.client).await,
-        Fault::LosesMajority => {
-            broker.set_majority(false, |queue| queue == LOCK_QUEUE);
-            world.pause(2 * BROKEN_MS).await;
-            broker.set_majority(true, |queue| queue == LOCK_QUEUE);
-        }
+        Fault::LosesMajority => lose_majority(cluster, LOCK_QUEUE).await,
+        Fault::JournalLosesMajority => lose_majority(cluster, JOURNAL_QUEUE).await,
         Fault::LosesCounters => {
             cut_from_counters(cluster, number);
             world.pause(2 * BROKEN_MS).await;
             cluster.network.heal();
         }
+        // A single node routes an announcement to all listeners or to none.
+        Fault::IsChallenged | Fault::Duels if cluster.hosts.len() == 1 => {}
         Fault::IsChallenged => {
             let muted = std::slice::from_ref(&node);
             unannounced(cluster, coordinators, muted, sleep(SILENCE)).await;
@@ -135,6 +148,41 @@ async fn strike(cluster: &SimCluster, fault: Fault, coordinators: usize) {
         }
     }
     world.tell(format_args!("the fault of {} ends", node.client));
+}
+
+async fn lose_majority(cluster: &SimCluster, name: &str) {
+    cluster.broker.set_majority(false, |queue| queue == name);
+    cluster.world.pause(2 * BROKEN_MS).await;
+    cluster.broker.set_majority(true, |queue| queue == name);
+}
+
+/// A takeover begins with the declaration of the journal.
+async fn lose_successor(cluster: &SimCluster, coordinators: usize, holder: usize) {
+    let (world, broker) = (&cluster.world, &cluster.broker);
+    let successor = async {
+        loop {
+            for number in (0..coordinators).filter(|&number| number != holder) {
+                if let Some(node) = cluster.coordinator(number)
+                    && broker.host_of(&node.client, JOURNAL_QUEUE).is_some()
+                {
+                    return (number, node.client);
+                }
+            }
+            sleep(Duration::from_millis(TAKEOVER_MS / 6)).await;
+        }
+    };
+    let Ok((number, client)) = timeout(HANG, successor).await else {
+        return;
+    };
+    sleep(Duration::from_millis(world.dice().below(TAKEOVER_MS))).await;
+    world.tell(format_args!("the successor {client} is lost"));
+    if world.happens(50) {
+        tokio::join!(restart(cluster, number), sleep(HANG));
+    } else {
+        broker.cut(&client, &[Direction::ToNode]);
+        sleep(HANG).await;
+        broker.cut(&client, &[]);
+    }
 }
 
 async fn lose_broker_node(cluster: &SimCluster, holder: &str) {

@@ -65,8 +65,8 @@ impl Handover {
                     world.violated("the spend lock is confirmed beside a rival's baton");
                 }
             }
+            Self::Duels | Self::LosesBrokerNode if cluster.hosts.len() == 1 => return,
             Self::Duels => duels::duel(cluster, coordinators, &node).await,
-            Self::LosesBrokerNode if cluster.hosts.len() == 1 => return,
             Self::LosesBrokerNode => {
                 let Some(host) = broker.host_of(&node.client, LOCK_QUEUE) else {
                     return world.violated("the holder has not declared the lock's queue");

@@ -26,13 +26,14 @@ pub(crate) use forwarding::{Forwarder, coordinator_url};
 use handovers::Handover;
 use headcount_checker::spends::{Exception, Outcome, SPENDING};
 use headcount_checker::{ORIGIN_S, QUARTER_S};
-use headcount_model::Batch;
+use headcount_replication::Batch;
 pub(crate) use quotas::Quotas;
 use quotas::{LIMIT, METER, Spend};
 pub(crate) use tally::Tally;
 
 /// The quorum queue with the batons of the lock.
 const LOCK_QUEUE: &str = "headcount.spend-lock";
+const JOURNAL_QUEUE: &str = "headcount.spend-lock.journal";
 const CLIENTS_PER_COORDINATOR: usize = 2;
 /// All clients spend at the start of such a round, so that few spends make many races.
 const ROUND_MS: u64 = 1_000;

@@ -18,7 +18,7 @@ pub(crate) struct Tally {
     pub holder_changes: u64,
     /// The probes, scripted or not, at which several coordinators believed that they held the lock.
     pub contests: u64,
-    /// The quotas that were exceeded in a documented way, such as by a holder that lost its lock.
+    /// The quotas that were exceeded in a documented way, such as beside a cloned coordinator.
     pub exceeded_quotas: u64,
 }
 

@@ -68,7 +68,9 @@ impl Cluster {
         let mut args: Vec<OsString> = args.map(OsStr::to_owned).collect();
         let at = args.iter().position(|arg| arg == flag).expect("the flag");
         args.splice(at..at + 2, by.iter().map(OsString::from));
-        member.process.terminate();
+        if member.process.runs() {
+            member.process.terminate();
+        }
         member.set_command(headcount(), args);
         member.process.restart();
         member.process.url();

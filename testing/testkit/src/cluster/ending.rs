@@ -131,7 +131,7 @@ pub async fn check_survivors(cluster: &mut Cluster, ledger: &Ledger, unnamed: &[
             if unnamed.contains(&other.as_str()) {
                 wait::until_blocking("the report of an unnamed counter", || {
                     let now = losses(cluster, other);
-                    (now > before).then_some(()).ok_or(now)
+                    (now > before).ok_or(now)
                 });
             }
         }

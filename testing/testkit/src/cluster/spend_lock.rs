@@ -25,7 +25,7 @@ impl Cluster {
     pub async fn spend_surely(&mut self, number: usize, id: &str) {
         wait::until("an admitted spend", async || {
             let answer = self.spend(number, id).await;
-            (answer.status == 200).then_some(()).ok_or(answer.text)
+            (answer.status == 200).ok_or(answer.text)
         })
         .await;
     }
@@ -60,7 +60,7 @@ impl Cluster {
         let what = format!("{name} {value} at coordinator {number}");
         wait::until(&what, async || {
             let seen = self.metric(number, name).await;
-            (seen == Some(value)).then_some(()).ok_or(seen)
+            (seen == Some(value)).ok_or(seen)
         })
         .await;
     }

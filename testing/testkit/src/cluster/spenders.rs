@@ -214,7 +214,7 @@ impl Spenders {
             let has_failed = self.clients.iter().any(JoinHandle::is_finished);
             assert!(!has_failed, "a spend got a wrong answer; see above");
             let is_reached = latest.iter().all(|latest| number(&latest.lock()) > start);
-            is_reached.then_some(()).ok_or((start, latest))
+            is_reached.ok_or((start, latest))
         })
         .await;
     }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{
     Books, MAY, Node, assert_warns, at, exchange, output, post, reading, recording, server,
 };
-use crate::cli::export::failure;
+use crate::cli::export::{failure, parsed};
 
 const EXPIRE: &str = "expire --tz UTC --yes --allow-most --before";
 
@@ -55,6 +55,23 @@ async fn tenants_with_many_meters_do_not_hide_an_unbilled_one() {
     assert!(proxy.requests.lock().len() < 1_100);
     let free = Books::new().close(node.url(), &format!("{MAY} --ignore-other-meters"));
     assert_eq!(free.stderr, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn too_many_names_stop_a_closing_only_with_unbilled_usage_in_an_open_period() {
+    let (node, books) = (Node::start(&[]), Books::new());
+    fill_list(&node, "noisy").await;
+    let billed = ["noisy", "other"].map(|tenant| reading(tenant, 1, "06-10", 4, 0));
+    post(&node, "/readings", json!(billed)).await;
+    books.close(node.url(), "--meter cost --from 2025-06-01 --to 2025-07-01");
+    let rows = ["noisy", "other"].map(|tenant| format!("{tenant},cost,06-01,07-01,4,1,false,4"));
+    assert_eq!(books.csv()[1..], rows);
+    // The truncated list lacks this meter.
+    let mut late = reading("noisy", 2, "06-20", 4, 0);
+    late["values"]["hidden"] = json!(1);
+    post(&node, "/readings", late).await;
+    let why = "in the readings of the tenant \"noisy\",";
+    books.refuses(node.url(), "--to 2025-08-01", why);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -215,6 +232,43 @@ async fn many_dimensions_neither_invent_a_reservation_nor_hide_one() {
     post(&node, "/readings", purchase).await;
     let plan = output(node.url(), &dry_run);
     assert!(plan.contains("(--carry credits:user)"), "{plan}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expiry_reads_a_rare_meter_only_of_the_tenants_that_may_have_it() {
+    let node = Node::start(&[]);
+    // With their dimensions, these meters are too many names for one list.
+    let own = (0..120).map(|number| {
+        let mut row = reading(&format!("t{number}"), 0, "06-10", 0, 0);
+        row["values"] = json!({format!("m{number}"): 1});
+        row["dimensions"] = Value::from_iter((0..8).map(|at| (format!("d{at}"), "v")));
+        row
+    });
+    post(&node, "/readings", own.collect()).await;
+    let rare = [
+        ("t0", "ann", 5),
+        ("t57", "bob", 9),
+        ("t99", "ann", 7),
+        ("t99", "cat", -1),
+    ];
+    let rare = (1..).zip(rare).map(|(id, (tenant, user, amount))| {
+        using(tenant, id, json!({"rare": amount}), json!({"user": user}))
+    });
+    post(&node, "/readings", rare.collect()).await;
+    let proxy = recording(&node);
+    let dry_run = format!("{EXPIRE} 2025-06-01 --dry-run --json");
+    let plan = parsed(&output(&proxy.url, &dry_run));
+    let meters = plan["meters"].as_array().expect("listed");
+    let (rare, own) = meters.split_last().expect("not empty");
+    assert_eq!(rare["expiring"], json!({"count": "4", "sum": "20"}));
+    assert_eq!(own.len(), 120);
+    assert!(own.iter().all(|meter| meter["staying"]["sum"] == "1"));
+    let objections = plan["objections"].to_string();
+    assert!(objections.contains("wallets of rare"), "{objections}");
+    for (line, _) in proxy.requests.lock().iter() {
+        let is_of_many = line.starts_with("GET /meters/");
+        assert!(!is_of_many || line.contains("prefix=t"), "{line}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

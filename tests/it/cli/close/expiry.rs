@@ -148,7 +148,7 @@ async fn a_horizon_that_rises_during_a_closing_has_the_same_effect() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_reading_that_returns_and_expires_before_its_lookup_is_not_refunded() {
     let ((_live, books), restored) = (closed_may("").await, Node::start(&[]));
-    let proxy = before(&restored, "/readings/5", |url| {
+    let proxy = before(&restored, "/readings/by-id", |url| {
         let again = reading("a", 5, "05-10", 5, 0).to_string();
         exchange(url, "POST /readings HTTP/1.1", &again);
         raise_to_june(url);

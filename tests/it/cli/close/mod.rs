@@ -329,7 +329,7 @@ async fn an_erased_tenant_is_final_and_one_that_the_key_hides_is_an_error() {
     );
     headcount_testkit::wait::until("the key is needed", async || {
         let status = node.get("/tenants").await.status;
-        (status == 401).then_some(()).ok_or(status)
+        (status == 401).ok_or(status)
     })
     .await;
     let flags = format!("--to 2025-09-01 --refund-missing --key {key}");

@@ -4,6 +4,7 @@
 
 use serde_json::json;
 
+use super::routes::widen;
 use super::{
     Books, MAY, Node, assert_warns, by_value, exchange, items, listed, post, reading, recording,
 };
@@ -85,29 +86,59 @@ async fn many_voids_take_few_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_without_digests_has_all_open_periods_listed() {
+async fn ids_that_are_too_much_for_one_lookup_are_looked_up_alone() {
+    for status in ["400 Bad Request", "414 URI Too Long"] {
+        let (node, books) = (Node::start(&[]), Books::new());
+        let all = (0..3).map(|id| reading("a", id, "05-10", 1, 0));
+        post(&node, "/readings", all.collect()).await;
+        books.close(node.url(), MAY);
+        post(&node, "/readings/voids", items("a", 0, 2)).await;
+        let url = node.url().to_owned();
+        let proxy = server(move |(line, _), _| match line.matches("&id=").count() {
+            0 | 1 => exchange(&url, line, ""),
+            _ => answer(status, "", ""),
+        });
+        books.close(&proxy.url, "--to 2025-07-01");
+        assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,-2,-2,true,1"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_moved_id_is_billed_although_its_meters_fit_in_no_answer() {
+    let node = Node::start(&["--body-bytes-max=1MiB", "--bodies-bytes-max=8MiB"]);
+    let (books, first) = (Books::new(), format!("{MAY} --ignore-other-meters"));
+    post(&node, "/readings", reading("a", 0, "05-10", 2, 0)).await;
+    books.close(node.url(), &first);
+    post(&node, "/readings", reading("a", 0, "06-10", 4, 1)).await;
+    widen(&node, 24).await;
+    let whole = node.get("/readings/by-id?tenant=a&id=0").await;
+    whole.assert_problem(400, "invalid-parameter");
+    books.close(node.url(), "--to 2025-07-01");
+    let rows = [
+        "a,cost,05-01,06-01,-2,-1,true,0",
+        "a,cost,06-01,07-01,4,1,false,4",
+    ];
+    assert_eq!(books.csv()[1..], rows);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ids_are_looked_up_together_if_the_service_cannot_select_meters() {
     let (node, books) = (Node::start(&[]), Books::new());
+    let all = (0..3).map(|id| reading("a", id, "05-10", 1, 0));
+    post(&node, "/readings", all.collect()).await;
+    books.close(node.url(), MAY);
+    post(&node, "/readings/voids", items("a", 0, 2)).await;
     let url = node.url().to_owned();
-    let older = server(move |(line, _), _| {
-        if line.contains("measure=digest") {
+    let proxy = server(move |(line, _), _| {
+        if line.contains("/by-id?") && line.contains("&meter=") {
             answer("400 Bad Request", "", "")
-        } else if [" /meters?", "/by-id?", " /expire?"]
-            .iter()
-            .any(|path| line.contains(path))
-        {
-            answer("404 Not Found", "", "")
         } else {
             exchange(&url, line, "")
         }
     });
-    let pair = |ids: [u64; 2]| json!(ids.map(|id| reading("a", id, "05-10", 2, 0)));
-    post(&node, "/readings", pair([1, 2])).await;
-    books.refuses(&older.url, MAY, "does not answer GET /meters");
-    books.close(&older.url, &format!("{MAY} --ignore-other-meters"));
-    post(&node, "/readings/voids", items("a", 1, 2)).await;
-    post(&node, "/readings", pair([3, 4])).await;
-    books.close(&older.url, "--to 2025-07-01");
-    assert_eq!(books.billed("a"), by_value(&listed(&node, "a", "").await));
-    // After an upgrade, the stored digests are the service's.
-    assert_eq!(requests(&node, &books, "--to 2025-08-01").len(), 5);
+    books.close(&proxy.url, "--to 2025-07-01");
+    assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,-2,-2,true,1"]);
+    let requests = proxy.requests.lock();
+    let mut lookups = requests.iter().filter(|(line, _)| line.contains("/by-id?"));
+    assert!(lookups.all(|(line, _)| line.matches("&id=").count() == 2));
 }

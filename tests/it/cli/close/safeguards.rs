@@ -62,7 +62,7 @@ async fn late_usage_of_a_new_meter_stops_a_closing_until_it_is_declared_free() {
     books.refuses(
         node.url(),
         added,
-        "give both --meter \"gpu\" and --ignore-meter",
+        "give both --meter gpu and --ignore-meter",
     );
     books.close(node.url(), &format!("{added} --ignore-meter gpu"));
     assert_eq!(books.close(node.url(), "--to 2025-08-01").stderr, "");
@@ -117,7 +117,7 @@ async fn nested_books_conflict_only_in_the_same_tenant_charge_and_time() {
             "{ran:?}"
         );
     }
-    let why = r#"ahead" (--tenant "a") already bill "cost""#;
+    let why = r#"ahead" (--tenant a) already bill "cost""#;
     books.refuses(node.url(), "--to 2025-07-01", why);
     let moved = Books::new();
     moved.close(node.url(), MAY);
@@ -136,7 +136,7 @@ async fn the_key_must_read_every_tenant_that_the_folder_may_have() {
     let key = add(node.data_dir(), "eu", &["--scope=read", "--prefix=eu-"]);
     headcount_testkit::wait::until("the key is needed", async || {
         let status = node.get("/tenants").await.status;
-        (status == 401).then_some(()).ok_or(status)
+        (status == 401).ok_or(status)
     })
     .await;
     for tenants in ["", " --prefix eu"] {
@@ -278,7 +278,7 @@ async fn a_lost_reading_that_arrives_between_list_and_lookup_is_not_refunded() {
     }
 }
 
-/// The reason for the order of the steps in docs/guides/forgetting.md.
+/// The reason for the order of the steps in docs/guides/deleting.md.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closing_links_a_name_to_its_alias_unless_the_period_was_final_before() {
     let (node, first, late) = (Node::start(&[]), Books::new(), Books::new());

@@ -69,7 +69,7 @@ async fn flags_that_cannot_stop_a_meter_are_refused() {
     assert_warns(&measure, "use --stop-meter");
     for flags in ["", " --meter cost"] {
         let ignored = format!("--to 2025-07-01 --ignore-meter cost{flags}");
-        books.refuses(node.url(), &ignored, "use --stop-meter \"cost\"");
+        books.refuses(node.url(), &ignored, "use --stop-meter cost");
     }
     for flag in ["--stop-meter cost", "--meter cost:latest", "--by model"] {
         let too_late = format!("--to 2025-06-01 {flag}");

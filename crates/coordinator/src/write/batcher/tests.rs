@@ -12,7 +12,8 @@ use tokio::sync::Semaphore;
 use super::*;
 use crate::{AdmissionLimits, Fatal};
 use headcount_log::AppendError;
-use headcount_model::{Batch, Epoch, ItemHash, NewItems, Partition, TenantItems, TenantName};
+use headcount_model::{ItemHash, NewItems, TenantItems, TenantName};
+use headcount_replication::{Batch, Epoch};
 
 /// A log that records the batches that it gets and confirms one append for each permit.
 #[derive(Clone)]
@@ -61,7 +62,6 @@ pub(crate) fn scripted() -> Scripted {
 
 /// The id of the first batch.
 const FIRST: BatchId = BatchId {
-    partition: Partition(0),
     epoch: Epoch(1),
     sequence: 1,
 };
@@ -217,7 +217,7 @@ async fn an_idle_batcher_lets_the_ready_tasks_join_its_first_payload() {
 }
 
 #[tokio::test]
-async fn a_batch_is_capped_but_a_post_is_never_split() {
+async fn a_batch_is_capped_but_a_payload_is_never_split() {
     let log = scripted();
     let batcher = start(&log, 1);
     log.confirms.add_permits(100);

@@ -18,9 +18,9 @@ use crate::request::grant::Grant;
 use crate::request::known::{CountsParams, Param, ReadParams, TENANTS};
 use crate::request::params::{PathParams, QueryParams};
 use crate::response::{Whole, whole};
-use headcount_coordinator::{Divide, Read, ReadOptions};
+use headcount_coordinator::{Read, ReadOptions};
 use headcount_model::{Partition, TenantName};
-use headcount_rpc::{CountsQuery, ReplicaQuery};
+use headcount_rpc::{CountsQuery, ListedQuery};
 
 /// The route of one tenant's count.
 pub(crate) const COUNT_ROUTE: &str = "/items/{tenant}/count";
@@ -76,13 +76,13 @@ pub(crate) struct CountsAnswer {
 
 /// Parses and runs a read, and returns the query with its result. Rejects parameters that are not
 /// in `known`. The callback `query` parses the route's own parameters.
-pub(crate) async fn read<Q: Divide + ReplicaQuery>(
+pub(crate) async fn read<Q: ListedQuery>(
     app: &App,
     caller: &Caller,
     params: &QueryParams,
     known: &[&Param],
     query: impl FnOnce() -> Result<Q, Problem>,
-) -> Result<(Q, Read<Q::Output>), Problem> {
+) -> Result<(Q, Read<Q::Value>), Problem> {
     params.only(known)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let query = query()?;
@@ -91,12 +91,12 @@ pub(crate) async fn read<Q: Divide + ReplicaQuery>(
 }
 
 /// Runs a query, and cancels it if the client disconnects.
-pub(crate) fn read_with<'a, Q: Divide + ReplicaQuery>(
+pub(crate) fn read_with<'a, Q: ListedQuery>(
     app: &'a App,
     caller: &'a Caller,
     query: &'a Q,
     options: ReadOptions,
-) -> impl Future<Output = Result<Read<Q::Output>, Problem>> + 'a {
+) -> impl Future<Output = Result<Read<Q::Value>, Problem>> + 'a {
     let read = move |options| async move { app.coordinator.read(query, &options).await };
     caller.read(options, read)
 }
@@ -133,7 +133,7 @@ pub(crate) async fn count(
 ) -> Result<Bytes, Problem> {
     let tenant = || Ok(CountsQuery(Arc::new([grant.tenant(name)?])));
     let (_, read) = read(app, caller, query, ReadParams::ALL, tenant).await?;
-    let count = read.value.first().copied().unwrap_or(0);
+    let count = read.value.0.first().copied().unwrap_or(0);
     let erased = count == 0 && app.is_erased(name).await;
     let answer = CountAnswer {
         tenant: name,
@@ -184,12 +184,12 @@ pub(crate) async fn get_counts(
     };
     let (CountsQuery(tenants), read) =
         read(&app, &caller, &query, CountsParams::ALL, tenants).await?;
-    let erased = if read.value.contains(&0) {
+    let erased = if read.value.0.contains(&0) {
         app.coordinator.learn_erased().await
     } else {
         None
     };
-    let counts = tenants.iter().zip(read.value);
+    let counts = tenants.iter().zip(read.value.0);
     let counts = counts.map(|(name, count)| TenantCount {
         erased: count == 0 && erased.is_some() && app.coordinator.is_erased(name.as_str()),
         ..row(name, count)

@@ -11,15 +11,13 @@ use axum::http::HeaderMap;
 use super::items::PostProblems;
 use crate::api::openapi_types::{HeldParam, KeyProblems};
 use crate::api::post::event_schema::{CloudEvent, Event, EventOrEvents};
-use crate::api::post::{Accepted, Post, Posted};
+use crate::api::post::{Accepted, Post};
 use crate::app::App;
 use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::known::EventsParams;
 use crate::response::Whole;
-
-/// The route of posts of events.
-pub(crate) const EVENTS_ROUTE: &str = "/events";
+use headcount_model::PostKind;
 
 /// Counts events: items with a time, for usage by period.
 ///
@@ -35,7 +33,7 @@ pub(crate) const EVENTS_ROUTE: &str = "/events";
 /// parameters are not allowed with the CloudEvents media types.
 #[utoipa::path(
     post,
-    path = EVENTS_ROUTE,
+    path = PostKind::Events.path(),
     tag = "items",
     params(HeldParam, EventsParams),
     request_body(
@@ -68,6 +66,6 @@ pub(crate) async fn post_events(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Whole, Problem> {
-    let post = Post::new(&app, &grant, Posted::Events);
+    let post = Post::new(&app, &grant, PostKind::Events);
     post.answer(&query.unwrap_or_default(), headers, body).await
 }

@@ -13,7 +13,7 @@ use utoipa::{IntoResponses, ToSchema};
 use super::counts;
 use crate::api::openapi_types::{HeldParam, IdParam, KeyProblems, ReadProblems, TenantParam};
 use crate::api::post::item_schema::{Item, ItemOrItems};
-use crate::api::post::{Accepted, Post, Posted};
+use crate::api::post::{Accepted, Post};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::{PROBLEM_JSON, Problem};
@@ -21,10 +21,8 @@ use crate::request::grant::Grant;
 use crate::request::known::{ItemsParams, ReadParams};
 use crate::request::params::{PathParams, QueryParams, item_hash};
 use crate::response::{Whole, json};
+use headcount_model::PostKind;
 use headcount_rpc::ContainsQuery;
-
-/// The route of posts of items.
-pub(crate) const ITEMS_ROUTE: &str = "/items";
 
 /// The error responses of a post.
 #[derive(IntoResponses)]
@@ -108,7 +106,7 @@ pub(crate) struct ItemAnswer {
 /// `+json`, and NDJSON as `application/ndjson`, `jsonl`, `x-jsonl`, `jsonlines` or `x-jsonlines`.
 #[utoipa::path(
     post,
-    path = ITEMS_ROUTE,
+    path = PostKind::Items.path(),
     tag = "items",
     params(HeldParam, ItemsParams),
     request_body(
@@ -139,7 +137,7 @@ pub(crate) async fn post_items(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Whole, Problem> {
-    let post = Post::new(&app, &grant, Posted::Items);
+    let post = Post::new(&app, &grant, PostKind::Items);
     post.answer(&query.unwrap_or_default(), headers, body).await
 }
 
@@ -168,12 +166,12 @@ pub(crate) async fn get_item(
         Ok(ContainsQuery { tenant, hash })
     };
     let (_, read) = counts::read(&app, &caller, &query, ReadParams::ALL, item).await?;
-    let erased = !read.value && app.is_erased(&name).await;
+    let erased = !read.value.counted && app.is_erased(&name).await;
     Ok(json(&ItemAnswer {
         tenant: name,
         id,
-        counted: read.value,
-        voided: read.voided,
+        counted: read.value.counted,
+        voided: read.value.voided,
         erased,
         exact: read.exact,
     }))

@@ -24,7 +24,7 @@ use crate::response::Whole;
 use headcount_coordinator::{Consistency, Read, ReadOptions};
 use headcount_keys::AccessKey;
 use headcount_model::{Partition, TenantName, TenantSpan};
-use headcount_rpc::{CountsQuery, ListQuery, TenantRange};
+use headcount_rpc::{CountsQuery, ListQuery, Listing, TenantRange};
 
 /// Maximum number of tenants in a page that needs no permit.
 const SMALL_PAGE_TENANTS: usize = 1_000;
@@ -135,12 +135,14 @@ pub(super) async fn page(
         exact &= read.exact;
         if !read.exact && read.missing.is_empty() {
             // Further parts would only run into the same timeout.
-            (options.consistency, options.after) = (Consistency::Eventual, None);
-            options.also_after.clear();
+            options.consistency = Consistency::Eventual;
+            options.after.clear();
         }
         missing_partitions.extend(read.missing);
-        let (found, has_more) = read.value;
-        (tenants, more) = (found, has_more || parts.peek().is_some());
+        (tenants, more) = (
+            read.value.tenants,
+            read.value.more || parts.peek().is_some(),
+        );
     }
     let last = tenants.last().map(|(name, _)| name.to_string());
     Ok(TenantsPage {
@@ -183,23 +185,20 @@ enum Part {
     Names(Vec<TenantName>, usize),
 }
 
-/// The tenants of a page with their counts, and whether more follow.
-type Page = (Vec<(TenantName, u64)>, bool);
-
 impl Part {
     async fn read(
         self,
         app: &App,
         caller: &Caller,
         options: ReadOptions,
-    ) -> Result<Read<Page>, Problem> {
+    ) -> Result<Read<Listing>, Problem> {
         match self {
             Self::Range(range) => read_with(app, caller, &ListQuery { range }, options).await,
             Self::Names(names, limit) => {
                 let asked = CountsQuery(names.into());
                 let read = read_with(app, caller, &asked, options.clone()).await?;
                 let mut counted = Vec::new();
-                for (name, count) in asked.0.iter().zip(read.value) {
+                for (name, count) in asked.0.iter().zip(read.value.0) {
                     // After an inexact answer, further reads would only time out too.
                     let may_ask = counted.len() <= limit
                         && (read.exact || options.consistency == Consistency::Eventual);
@@ -210,10 +209,12 @@ impl Part {
                 let more = counted.len() > limit;
                 counted.truncate(limit);
                 Ok(Read {
-                    value: (counted, more),
+                    value: Listing {
+                        tenants: counted,
+                        more,
+                    },
                     exact: read.exact,
                     missing: read.missing,
-                    voided: false,
                 })
             }
         }
@@ -233,7 +234,11 @@ async fn is_listed(
         limit: 1,
     };
     let read = read_with(app, caller, &ListQuery { range }, options.clone()).await?;
-    Ok(read.value.0.first().is_some_and(|(first, _)| first == name))
+    Ok(read
+        .value
+        .tenants
+        .first()
+        .is_some_and(|(first, _)| first == name))
 }
 
 /// The tenants with `prefix` that the request may access, as ascending spans.
@@ -308,13 +313,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use headcount_keys::{NewKey, Scope};
+    use headcount_keys::{KeyScope, NewKey};
 
     fn key(tenants: &[String], prefixes: &[String]) -> AccessKey {
         let tenant = |name: &String| TenantName::new(name).expect("a name");
         let new = NewKey {
             name: "k".into(),
-            scopes: vec![Scope::Read],
+            scopes: vec![KeyScope::Read],
             tenants: tenants.iter().map(tenant).collect(),
             prefixes: prefixes.to_vec(),
             ..NewKey::default()

@@ -8,7 +8,6 @@ use std::num::NonZero;
 use std::sync::Arc;
 
 use axum::extract::State;
-use jiff::tz::TimeZone;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -25,7 +24,7 @@ use crate::request::params::{PathParams, QueryParams};
 use crate::response::Whole;
 use headcount_calendar::{Asked, Resolution, Schedule};
 use headcount_coordinator::{Read, ReadOptions};
-use headcount_model::{Measure, Partition, Period, Shape, TenantName, Usage};
+use headcount_model::{Measure, Partition, Period, TenantName, Usage, UsageKind};
 use headcount_rpc::{Scanned, Share, UsageQuery};
 use headcount_runtime::clock::now_ms;
 
@@ -200,7 +199,9 @@ pub(crate) async fn get_all_usage(
     let mut range = tenants::range(&params)?;
     range.limit = range.limit.min(UsageQuery::tenants_max(&question.period));
     let share = key_name(&grant).map_or(Share::Listing, Share::Key);
-    let admitted = app.usage_reads.admit((share, measure.into()), &mut options);
+    let admitted = app
+        .coordinator
+        .admit_read(share, measure.into(), &mut options);
     let _permit = caller.unless_gone(admitted).await??;
     let mut page = tenants::page(&app, &caller, &grant, range, &mut options).await?;
     let names = page.tenants.into_iter().map(|(name, _)| name).collect();
@@ -276,7 +277,7 @@ impl Question {
     }
 
     fn query(&self, tenants: Vec<TenantName>, grant: &Grant) -> Result<UsageQuery, Problem> {
-        let shape = self.window.map_or(Shape::Plain, Shape::Rolling);
+        let shape = self.window.map_or(UsageKind::Plain, UsageKind::Rolling);
         UsageQuery::new(tenants, self.period.clone(), self.measure)
             .and_then(|query| query.asked_by(key_name(grant)).shaped(shape))
             .ok_or_else(|| Problem::no_counter("a counter listed tenants wrongly"))
@@ -305,22 +306,19 @@ pub(crate) fn schedule_from(
     params: &QueryParams,
 ) -> Result<Schedule, Problem> {
     let invalid = |error: &dyn std::error::Error| Problem::invalid_parameter(format!("{error}."));
-    let (zone, utc) = (params.zone()?, TimeZone::UTC);
+    let zone = params.zone()?;
     let step = params.one(known::STEP)?.map(str::parse).transpose();
     let asked = Asked {
         from,
         to: params.one(known::TO)?,
         step: step.map_err(|error| invalid(&error))?,
-        zone: zone.as_ref().unwrap_or(&utc),
+        zone: zone.as_ref(),
     };
     if asked.to.is_none() {
         clock::check()?;
     }
     let now = (now_ms() / 1000) as i64;
-    let schedule = match zone {
-        Some(_) => Schedule::new_at(resolution, asked, now),
-        None => Schedule::following_from_at(resolution, asked, now),
-    };
+    let schedule = Schedule::new(resolution, asked, now);
     let schedule = match params.one(known::SINCE)? {
         Some(since) => schedule.and_then(|whole| whole.since(since)),
         None => schedule,
@@ -335,17 +333,12 @@ pub(super) async fn read_one(
     query: &UsageQuery,
     mut options: ReadOptions,
 ) -> Result<Read<Usage>, Problem> {
-    let share = (query.share(), query.measure().into());
-    let admitted = app.usage_reads.admit(share, &mut options);
+    let (share, lane) = (query.share(), query.measure().into());
+    let admitted = app.coordinator.admit_read(share, lane, &mut options);
     let _permit = caller.unless_gone(admitted).await??;
-    let mut read = read(app, caller, query, options).await?;
+    let read = read(app, caller, query, options).await?;
     let none = || Usage::none_in(query.period(), query.shape());
-    Ok(Read {
-        value: read.value.pop().unwrap_or_else(none),
-        exact: read.exact,
-        missing: read.missing,
-        voided: false,
-    })
+    Ok(read.map(|mut each| each.pop().unwrap_or_else(none)))
 }
 
 async fn read(
@@ -360,7 +353,6 @@ async fn read(
             value,
             exact: read.exact,
             missing: read.missing,
-            voided: false,
         }),
         Scanned::TooLarge {
             sightings,

@@ -11,7 +11,7 @@ use axum::http::HeaderMap;
 use super::items::PostProblems;
 use crate::api::openapi_types::{ChangeProblems, HeldParam, IdParam, KeyProblems, TenantParam};
 use crate::api::post::item_schema::{Item, ItemOrItems};
-use crate::api::post::{Accepted, Post, Posted};
+use crate::api::post::{Accepted, Post};
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
@@ -19,7 +19,7 @@ use crate::request::held_tokens::HeldTokens;
 use crate::request::known::VoidsParams;
 use crate::request::params::{PathParams, QueryParams, item_hash};
 use crate::response::{Whole, json};
-use headcount_model::{GroupName, TenantItems};
+use headcount_model::{GroupName, PostKind, TenantItems};
 use headcount_parse::{ERASED, ItemError, ParseError};
 
 /// Voids ids: removes them from the count and from every period, permanently.
@@ -28,7 +28,7 @@ use headcount_parse::{ERASED, ItemError, ParseError};
 /// `POST /items`. Responds once all voids are durable. Posting them again is always safe.
 #[utoipa::path(
     post,
-    path = "/voids",
+    path = PostKind::Voids.path(),
     tag = "taking back",
     params(HeldParam, VoidsParams),
     request_body(
@@ -59,7 +59,7 @@ pub(crate) async fn post_voids(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Whole, Problem> {
-    let post = Post::new(&app, &grant, Posted::Voids);
+    let post = Post::new(&app, &grant, PostKind::Voids);
     post.answer(&query.unwrap_or_default(), headers, body).await
 }
 

@@ -8,8 +8,6 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::fold::Total;
-use super::meter_reads::MeterReads;
 use super::meters::{Measured, MeterFrame, MeterGroup, MeterParam, Writer};
 use crate::api::ids::tenants::spans;
 use crate::api::ids::usage::schedule_at;
@@ -75,17 +73,17 @@ pub(crate) async fn get_meter_total(
     let prefix = params.text(known::TOTAL_PREFIX)?.unwrap_or_default();
     let asked = page_of(spans(&grant, prefix), &meter, &schedule, &params)?;
     let top = meter_query::top(&params, &asked, Ranked::Groups)?;
-    let reads = MeterReads {
-        app: &app,
-        caller: &caller,
-        grant: &grant,
-    };
-    let folded = reads.fold(&asked, Total::new(&asked, top), options).await?;
+    let planner = app.planner(&grant);
+    let read = |options| planner.total(&asked, top, options);
+    let folded = caller.plan(options, read).await?;
     let writer = Writer::new(&asked, &schedule);
     let answer = MeterTotal {
         measured: writer.measured(&folded.read.value.buckets),
-        groups: writer.groups(Some(&folded.read.value)),
-        frame: writer.frame(&folded.read, None, &folded.unknown),
+        groups: writer.groups(),
+        frame: writer.frame(&folded, None),
     };
-    app.large_answer(&grant, &answer)
+    app.large_json(
+        &grant,
+        writer.with_groups(&answer, Some(&folded.read.value)),
+    )
 }

@@ -5,38 +5,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use axum::extract::State;
+use bytes::Bytes;
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
-use super::fold::{TopGroups, TopTenants};
-use super::meter_reads::{MeterReads, ReservedRead};
-use super::rows::{TenantRows, with_rows};
+use super::rows::{MeterRows, with_rows};
 use crate::api::ids::tenants::spans;
 use crate::api::ids::usage::schedule_at;
 use crate::api::openapi_types::{ExpiredPeriod, KeyProblems, ReadProblems, TenantParam};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
-use crate::json::{SHORT_ROWS_MAX, has_many_names, is_long, rows_of_tenant};
+use crate::json::to_json;
 use crate::request::grant::Grant;
 use crate::request::known::{self, AllMetersParams, MeterReadParams, ReadParams, RunParams};
-use crate::request::meter_query::{self, Ranked, TENANTS_MAX, page_of};
+use crate::request::meter_query::{self, Ranked, page_of};
 use crate::request::params::{PathParams, QueryParams};
 use crate::request::text_schemas::NameText;
 use crate::response::Whole;
 use headcount_calendar::{Resolution, Schedule};
-use headcount_coordinator::{Read, ReadOptions};
+use headcount_coordinator::plan::Reserved;
 use headcount_model::{
     Cell, Decimal, MeterPageQuery, MeterQuestion, PageEnd, Partition, TenantCells, TenantSpan,
 };
+use headcount_rpc::sizes::{SHORT_ROWS_MAX, has_many_names, is_long, rows_of_tenant};
 use headcount_runtime::workers::off_workers_if;
-
-/// How long a read of live totals looks for a tenant that has reached `at_least`, before it answers
-/// with an empty page.
-const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The meter in a path.
 #[derive(IntoParams)]
@@ -221,14 +216,9 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// `end` is where the page ends, and `unknown` has the warnings about unknown names.
-    pub(super) fn frame<T>(
-        &self,
-        read: &Read<T>,
-        end: Option<&PageEnd>,
-        unknown: &'a [String],
-    ) -> MeterFrame<'a> {
-        let unknown = unknown.iter().map(String::as_str);
+    /// `end` is where the page ends.
+    pub(super) fn frame<T>(&self, held: &'a Reserved<T>, end: Option<&PageEnd>) -> MeterFrame<'a> {
+        let (read, unknown) = (&held.read, held.unknown.iter().map(String::as_str));
         MeterFrame {
             meter: &self.asked.meter,
             measure: self.asked.aggregate.as_str(),
@@ -255,21 +245,24 @@ impl<'a> Writer<'a> {
         }
     }
 
-    pub(super) fn groups(&'a self, cells: Option<&'a TenantCells>) -> Option<Vec<MeterGroup<'a>>> {
-        let names = || self.asked.by.iter().map(String::as_str);
-        let groups = cells
-            .into_iter()
-            .flat_map(|cells| &cells.groups)
-            .map(|(key, cells)| {
-                let texts = key
-                    .iter()
-                    .map(|text| Some(text.as_str()).filter(|text| !text.is_empty()));
-                MeterGroup {
-                    dimensions: names().zip(texts).collect(),
-                    measured: self.measured(cells),
-                }
-            });
-        (!self.asked.by.is_empty()).then(|| groups.collect())
+    /// A placeholder for the groups, which [`Self::with_groups`] fills.
+    pub(super) fn groups(&self) -> Option<Vec<MeterGroup<'a>>> {
+        (!self.asked.by.is_empty()).then(Vec::new)
+    }
+
+    /// Serializes `answer` with the groups of `cells`.
+    pub(super) fn with_groups(
+        &self,
+        answer: &impl Serialize,
+        cells: Option<&TenantCells>,
+    ) -> Bytes {
+        let Some(cells) = cells.filter(|_| !self.asked.by.is_empty()) else {
+            return to_json(answer);
+        };
+        let rows = MeterRows::new(self.asked, &self.boundaries);
+        off_workers_if(rows_of_tenant(cells) > SHORT_ROWS_MAX, || {
+            rows.with_groups(answer, &cells.groups)
+        })
     }
 }
 
@@ -307,23 +300,18 @@ pub(crate) async fn get_meter(
     if (asked.after.as_ref()).is_some_and(|end| end.tenant != tenant || end.group.is_none()) {
         return Err(meter_query::wrong_cursor());
     }
-    let reads = MeterReads {
-        app: &app,
-        caller: &caller,
-        grant: &grant,
-    };
+    let planner = app.planner(&grant);
     let writer = Writer::new(&asked, &schedule);
-    let (folded, held, unknown);
+    let (folded, held);
     let (cells, frame) = if let Some(top) = meter_query::top(&params, &asked, Ranked::Groups)? {
-        let ranking = TopGroups::new(&asked, top);
-        folded = reads.fold(&asked, ranking, options).await?;
-        let frame = writer.frame(&folded.read, None, &folded.unknown);
-        (folded.read.value.as_ref(), frame)
+        let read = |options| planner.top_groups(&asked, top, options);
+        folded = caller.plan(options, read).await?;
+        (folded.read.value.as_ref(), writer.frame(&folded, None))
     } else {
-        held = reads.page(&asked, options.clone()).await?;
-        unknown = reads.unknown_names(&asked, &held.read, options).await;
+        let read = |options| planner.meter(&asked, options);
+        held = caller.plan(options, read).await?;
         let page = &held.read.value.page;
-        let frame = writer.frame(&held.read, page.end.as_ref(), &unknown);
+        let frame = writer.frame(&held, page.end.as_ref());
         (page.tenants.get(&tenant), frame)
     };
     let erased = cells.is_none() && app.is_erased(&name).await;
@@ -332,10 +320,10 @@ pub(crate) async fn get_meter(
             tenant: &name,
             erased,
             measured: writer.measured(cells.map_or(&[], |cells| &cells.buckets)),
-            groups: writer.groups(cells),
+            groups: writer.groups(),
             frame,
         };
-        app.large_answer(&grant, &answer)
+        app.large_json(&grant, writer.with_groups(&answer, cells))
     })
 }
 
@@ -370,67 +358,34 @@ pub(crate) async fn get_meter_run(
     );
     let spans = spans(&grant, params.text(known::PREFIX)?.unwrap_or_default());
     let asked = page_of(spans, &meter, &schedule, &params)?;
-    let reads = MeterReads {
-        app: &app,
-        caller: &caller,
-        grant: &grant,
-    };
+    let planner = app.planner(&grant);
     let writer = Writer::new(&asked, &schedule);
-    let rows = TenantRows::new(&asked, &writer.boundaries);
+    let rows = MeterRows::new(&asked, &writer.boundaries);
     if let Some(top) = meter_query::top(&params, &asked, Ranked::Tenants)? {
-        let ranking = TopTenants::new(&asked, top, least);
-        let folded = reads.fold(&asked, ranking, options).await?;
+        let read = |options| planner.top_tenants(&asked, top, least, options);
+        let folded = caller.plan(options, read).await?;
         let answer = MeterRun {
             tenants: Vec::new(),
-            frame: writer.frame(&folded.read, None, &folded.unknown),
+            frame: writer.frame(&folded, None),
         };
         let ranked = &folded.read.value;
         let buckets = ranked.len() * asked.period.buckets();
         let json = off_workers_if(buckets > SHORT_ROWS_MAX, || {
             with_rows(&answer, "tenants", ranked, |json, (name, cells)| {
-                rows.write(json, name, cells, None);
+                rows.write_tenant(json, name, cells, None);
             })
         });
         return app.large_json(&grant, json);
     }
-    let ReservedRead { read, .. } = &read_run(reads, &asked, least, options.clone()).await?;
-    let unknown = reads.unknown_names(&asked, read, options).await;
-    let page = &read.value.page;
+    let read = |options| planner.run(&asked, least, options);
+    let held = caller.plan(options, read).await?;
+    let page = &held.read.value.page;
     let answer = MeterRun {
         tenants: Vec::new(),
-        frame: writer.frame(read, page.end.as_ref(), &unknown),
+        frame: writer.frame(&held, page.end.as_ref()),
     };
-    let json = off_workers_if(is_long(page), || {
-        with_rows(&answer, "tenants", &page.tenants, |json, (name, cells)| {
-            let groups = (!asked.by.is_empty()).then_some(&*cells.groups);
-            rows.write(json, name, &cells.buckets, groups);
-        })
-    });
+    let json = off_workers_if(is_long(page), || rows.with_tenants(&answer, page));
     app.large_json(&grant, json)
-}
-
-/// Reads a page of the tenants whose total has reached `least`, skipping pages without a match.
-async fn read_run(
-    reads: MeterReads<'_>,
-    asked: &MeterPageQuery,
-    least: Option<Decimal>,
-    options: ReadOptions,
-) -> Result<ReservedRead, Problem> {
-    let (mut next, deadline) = (asked.clone(), Instant::now() + SEARCH_TIME_MAX);
-    if least.is_some() {
-        next.limits = (TENANTS_MAX, next.limits.1.max(TENANTS_MAX));
-    }
-    loop {
-        let mut held = reads.page(&next, options.clone()).await?;
-        let page = &mut held.read.value.page;
-        least.inspect(|least| page.keep_reached(*least, asked));
-        page.truncate(asked.limits());
-        let is_found = !page.tenants.is_empty() || page.end.is_none();
-        if is_found || !held.read.exact || Instant::now() >= deadline {
-            return Ok(held);
-        }
-        next.after = held.read.value.page.end;
-    }
 }
 
 /// Lists the meters of a tenant, with the names of their dimensions.
@@ -455,12 +410,9 @@ pub(crate) async fn get_meters(
     params.only(ReadParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let question = MeterQuestion::Names(grant.tenant(&name)?);
-    let reads = MeterReads {
-        app: &app,
-        caller: &caller,
-        grant: &grant,
-    };
-    let read = reads.ask(question, options).await?;
+    let planner = app.planner(&grant);
+    let read = |options| planner.ask(question, options);
+    let read = caller.plan(options, read).await?;
     let (truncated, exact) = (read.value.has_more_names, read.exact);
     answer_with_names(&app, &grant, read.value.names, |meters| MetersAnswer {
         tenant: &name,
@@ -491,14 +443,10 @@ pub(crate) async fn get_all_meters(
     params.only(AllMetersParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let prefix = params.text(known::METERS_PREFIX)?.unwrap_or_default();
-    let reads = MeterReads {
-        app: &app,
-        caller: &caller,
-        grant: &grant,
-    };
-    let read = reads
-        .ask(MeterQuestion::NamesIn(spans(&grant, prefix)), options)
-        .await?;
+    let planner = app.planner(&grant);
+    let question = MeterQuestion::NamesIn(spans(&grant, prefix));
+    let read = |options| planner.ask(question, options);
+    let read = caller.plan(options, read).await?;
     let (truncated, exact) = (read.value.has_more_names, read.exact);
     answer_with_names(&app, &grant, read.value.names, |meters| AllMetersAnswer {
         meters,
@@ -525,8 +473,7 @@ fn answer_with_names<A: Serialize>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::json::to_json;
-    use headcount_model::{Aggregate, JsonWriter, Period, Quarter, TenantName};
+    use headcount_model::{Aggregate, GroupCells, JsonWriter, Period, Quarter, TenantName};
 
     #[test]
     fn tenants_are_written_as_their_schema_serializes() {
@@ -544,10 +491,11 @@ mod tests {
             limits: (2, 2),
             top: None,
         };
-        let rows = TenantRows::new(&asked, &["1", "2", "3"].map(String::from));
+        let rows = MeterRows::new(&asked, &["1", "2", "3"].map(String::from));
         let total = Decimal::value("-0.25").ok();
         let cells = vec![None, total.map(|value| (0, value))];
-        let groups = vec![(vec![String::new(), "\n".to_owned()], cells.clone()); 2];
+        let groups = GroupCells::from_iter([("\0\n", &cells); 2]);
+        let empty = GroupCells::default();
         let bucket = |from, to, value| MeterBucket { from, to, value };
         let buckets = || vec![bucket("1", "2", None), bucket("2", "3", total)];
         let group = |_| MeterGroup {
@@ -558,7 +506,7 @@ mod tests {
             },
         };
         for (tenant, continued) in [(first, true), (second, false)] {
-            for groups in [None, Some(&groups[..0]), Some(&groups[..])] {
+            for groups in [None, Some(&empty), Some(&groups)] {
                 let expected = TenantMeter {
                     tenant: tenant.as_str(),
                     continued,
@@ -567,7 +515,7 @@ mod tests {
                     groups: groups.map(|groups| groups.iter().map(group).collect()),
                 };
                 let mut written = Vec::new();
-                rows.write(&mut JsonWriter::new(&mut written), &tenant, &cells, groups);
+                rows.write_tenant(&mut JsonWriter::new(&mut written), &tenant, &cells, groups);
                 assert_eq!(to_json(&expected), written);
             }
         }

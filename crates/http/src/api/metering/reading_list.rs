@@ -11,14 +11,12 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::meter_reads::{MeterReads, ReservedRead};
-use super::rows::{with_rows, write_entry};
+use super::rows::with_entries;
 use crate::api::ids::usage::schedule_from;
 use crate::api::openapi_types::{ExpiredPeriod, KeyProblems, ReadProblems, TenantParam};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::{Problem, utc_or_null};
-use crate::json::SHORT_ROWS_MAX;
 use crate::request::grant::Grant;
 use crate::request::known::{self, ListParams};
 use crate::request::meter_query;
@@ -28,6 +26,7 @@ use headcount_calendar::{Resolution, UtcTime};
 use headcount_model::{
     ENTRIES_BYTES_MAX, EntryKey, Horizon, ListOf, Order, Partition, Quarter, TenantName,
 };
+use headcount_rpc::sizes::SHORT_ROWS_MAX;
 use headcount_runtime::workers::off_workers_if;
 
 /// The default number of entries per page.
@@ -112,19 +111,12 @@ fn list_of(
         Some("desc") => Order::Desc,
         Some(_) => return Err(Problem::invalid_parameter("order must be asc or desc.")),
     };
-    let max = known::METERS.max;
-    if params.all(known::METERS).count() > max {
-        let detail = format!("meter may be given {max} times.");
-        return Err(Problem::invalid_parameter(detail));
-    }
-    let meter = |meter| meter_query::name("A meter", meter).map(str::to_owned);
     let after = |cursor| EntryKey::of_cursor(cursor, order).ok_or_else(meter_query::wrong_cursor);
     let limit = params.number(known::LIST_LIMIT)?;
-    let meters = params.all(known::METERS);
     Ok(ListOf {
         tenant,
         times_ms,
-        meters: meters.map(meter).collect::<Result<_, _>>()?,
+        meters: meter_query::meters(params)?,
         filter: meter_query::filter(params)?,
         order,
         after: params.one(known::CURSOR)?.map(after).transpose()?,
@@ -160,19 +152,16 @@ pub(crate) async fn get_readings(
     params.only(ListParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let (tenant, (times_ms, warning)) = (grant.tenant(&name)?, period(&params)?);
-    let mut asked = list_of(tenant, times_ms, &params)?;
-    let reads = MeterReads {
-        app: &app,
-        caller: &caller,
-        grant: &grant,
-    };
+    let asked = list_of(tenant, times_ms, &params)?;
+    let planner = app.planner(&grant);
     let (held, expired_before) = if params.one(known::LIST_FROM)?.is_some() {
-        (reads.list(&asked, options).await?, Horizon::NONE)
+        let read = |options| planner.list(&asked, options);
+        (caller.plan(options, read).await?, Horizon::NONE)
     } else {
-        let held = reads.list_from_horizon(&mut asked, options).await?;
-        (held, Horizon::at_ms(asked.times_ms.start))
+        let read = |options| planner.list_from_horizon(&asked, options);
+        caller.plan(options, read).await?
     };
-    let ReservedRead { read, .. } = &held;
+    let read = &held.read;
     let page = &read.value.list;
     let answer = ReadingsAnswer {
         tenant: &name,
@@ -185,12 +174,7 @@ pub(crate) async fn get_readings(
         warnings: Vec::from_iter(warning),
     };
     let json = off_workers_if(page.entries.len() > SHORT_ROWS_MAX, || {
-        let json = with_rows(
-            &answer,
-            "readings",
-            &held.read.value.list.entries,
-            write_entry,
-        );
+        let json = with_entries(&answer, &held.read.value.list.entries);
         // Freeing the entries takes long too.
         drop(held);
         json
@@ -226,7 +210,7 @@ mod tests {
             missing_partitions: BTreeSet::new(),
             warnings: vec!["late"],
         };
-        let written = with_rows(&answer, "readings", &entries, write_entry);
+        let written = with_entries(&answer, &entries);
         answer.readings.extend(ids.map(|id| ListedReading {
             id,
             time: UtcTime(1_007),

@@ -9,28 +9,27 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::meter_reads::MeterReads;
 use crate::api::openapi_types::{
     IdParam, KeyProblems, LongQueryProblems, ReadProblems, TenantParam,
 };
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
-use crate::json::SHORT_ROWS_MAX;
+use crate::json::json_bytes;
 use crate::request::grant::Grant;
 use crate::request::known::{ByIdParams, IDS, Param, ReadParams, TENANT};
+use crate::request::meter_query;
 use crate::request::params::{PathParams, QueryParams, item_hash};
-use crate::response::Whole;
+use crate::response::{Whole, whole};
 use headcount_calendar::UtcTime;
 use headcount_coordinator::ReadOptions;
 use headcount_model::{Decimal, ExpiredRevisions, ItemHash, MeterAnswer, MeterQuestion, Versions};
+use headcount_rpc::sizes::SHORT_ROWS_MAX;
 use headcount_runtime::workers::off_workers_if;
 
 /// The most JSON for the ids that a request repeats; by default, one key has no more memory for a
 /// response. A store limits the size of different ids, but sees a repeated id once.
 const REPEATED_BYTES_MAX: usize = 128 << 20;
-/// The JSON of one meter, without its name and its dimensions.
-const METER_BYTES_MIN: usize = 64;
 
 /// The version of a reading that counts in one meter.
 #[derive(Debug, Serialize, ToSchema)]
@@ -66,9 +65,9 @@ pub(crate) struct ReadingAnswer<'a> {
     meters: &'a BTreeMap<&'a str, Counting<'a>>,
     /// The revision of each meter whose version has expired; absent if there is none. Only a
     /// greater revision counts again.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(required = false, nullable = false, value_type = BTreeMap<String, u64>)]
-    expired: Option<&'a ExpiredRevisions>,
+    expired: &'a BTreeMap<&'a str, u64>,
     /// Whether the answer includes everything that the read requires.
     exact: bool,
 }
@@ -82,18 +81,66 @@ pub(crate) struct ReadingsByIdAnswer<'a> {
     exact: bool,
 }
 
-fn counting(versions: &Versions) -> BTreeMap<&str, Counting<'_>> {
-    let meters = versions.counting().map(|(meter, version)| {
-        let parts = version.parts();
-        let counting = Counting {
-            value: parts.value(meter).unwrap_or_default(),
-            time: UtcTime(parts.time_ms),
-            revision: parts.revision,
-            dimensions: parts.dimensions().collect(),
-        };
-        (meter, counting)
-    });
-    meters.collect()
+/// What an answer shows of one id. The repetitions of the id share it.
+#[derive(Serialize)]
+struct Shown<'a> {
+    voided: bool,
+    meters: BTreeMap<&'a str, Counting<'a>>,
+    expired: BTreeMap<&'a str, u64>,
+}
+
+/// What a look-up shows of each id. The default is everything.
+#[derive(Default)]
+pub(crate) struct Selection {
+    /// The names of the meters; empty for all.
+    pub meters: BTreeSet<String>,
+    /// Only the meters whose names follow this one.
+    pub after: String,
+    /// The most meters that count, and the most that have expired.
+    pub limit: Option<usize>,
+    /// Each meter repeats the dimensions of its reading, so they are most of a large answer.
+    pub omits_dimensions: bool,
+}
+
+impl Selection {
+    /// Selects from meters that ascend by name.
+    fn of<'a, T>(
+        &self,
+        all: impl Iterator<Item = (&'a str, T)>,
+    ) -> impl Iterator<Item = (&'a str, T)> {
+        all.skip_while(|(meter, _)| !self.after.is_empty() && **meter <= *self.after)
+            .filter(|(meter, _)| self.meters.is_empty() || self.meters.contains(*meter))
+            .take(self.limit.unwrap_or(usize::MAX))
+    }
+}
+
+impl<'a> Shown<'a> {
+    fn new(
+        versions: &'a Versions,
+        expired: Option<&'a ExpiredRevisions>,
+        selection: &Selection,
+    ) -> Self {
+        let meters = selection.of(versions.counting()).map(|(meter, version)| {
+            let parts = version.parts();
+            let counting = Counting {
+                value: parts.value(meter).unwrap_or_default(),
+                time: UtcTime(parts.time_ms),
+                revision: parts.revision,
+                dimensions: parts
+                    .dimensions()
+                    .take_while(|_| !selection.omits_dimensions)
+                    .collect(),
+            };
+            (meter, counting)
+        });
+        let expired = expired.into_iter().flatten();
+        let expired = expired.map(|(meter, revision)| (meter.as_str(), *revision));
+        Self {
+            voided: versions.is_void(),
+            meters: meters.collect(),
+            expired: selection.of(expired).collect(),
+        }
+    }
 }
 
 /// Returns the effective value of a reading in each meter, for example to settle a dispute.
@@ -119,28 +166,27 @@ pub(crate) async fn get_reading(
     let options = params.read_options(app.coordinator.partitioning())?;
     let (tenant, hash) = (grant.tenant(&name)?, item_hash(&id)?);
     let question = MeterQuestion::Versions(tenant, hash);
-    let reads = MeterReads {
-        app: &app,
-        caller: &caller,
-        grant: &grant,
-    };
-    let read = reads.ask(question, options).await?;
+    let planner = app.planner(&grant);
+    let read = |options| planner.ask(question, options);
+    let read = caller.plan(options, read).await?;
     let is_unknown = read.value.versions.is_empty() && !read.value.expired.contains_key(&hash);
     let erased = is_unknown && app.is_erased(&name).await;
     let is_long = are_long(meters_of(&read.value, hash, &read.value.versions));
     // The closure also frees the versions.
     off_workers_if(is_long, move || {
         let read = read;
+        let expired = read.value.expired.get(&hash);
+        let shown = Shown::new(&read.value.versions, expired, &Selection::default());
         let answer = ReadingAnswer {
             tenant: &name,
             id: &id,
-            voided: read.value.versions.is_void(),
-            meters: &counting(&read.value.versions),
-            expired: read.value.expired.get(&hash),
+            voided: shown.voided,
+            meters: &shown.meters,
+            expired: &shown.expired,
             erased,
             exact: read.exact,
         };
-        app.large_answer(&grant, &answer)
+        respond(&app, &grant, &answer)
     })
 }
 
@@ -168,22 +214,25 @@ pub(crate) async fn get_readings_by_id(
         params.take(TENANT)?,
         params.read_options(app.coordinator.partitioning())?,
     );
-    let reads = MeterReads {
-        app: &app,
-        caller: &caller,
-        grant: &grant,
+    let ids = Vec::from_iter(params.all(IDS));
+    let selection = Selection {
+        meters: meter_query::meters(&params)?,
+        ..Selection::default()
     };
-    by_id(reads, &name, &Vec::from_iter(params.all(IDS)), options).await
+    by_id(&app, &caller, &grant, &name, &ids, &selection, options).await
 }
 
 /// Answers with the effective values of `ids` of the tenant `name`.
 pub(crate) async fn by_id(
-    reads: MeterReads<'_>,
+    app: &App,
+    caller: &Caller,
+    grant: &Grant,
     name: &str,
     ids: &[&str],
+    selection: &Selection,
     options: ReadOptions,
 ) -> Result<Whole, Problem> {
-    let MeterReads { app, grant, .. } = reads;
+    let planner = app.planner(grant);
     let Param { min, max, .. } = *IDS;
     if !(min..=max).contains(&ids.len()) {
         return Err(Problem::invalid_parameter(format!(
@@ -193,7 +242,8 @@ pub(crate) async fn by_id(
     let hashes = ids.iter().copied().map(item_hash);
     let hashes = hashes.collect::<Result<Vec<_>, _>>()?;
     let question = MeterQuestion::ById(grant.tenant(name)?, hashes.iter().copied().collect());
-    let read = reads.ask(question, options).await?;
+    let read = |options| planner.ask(question, options);
+    let read = caller.plan(options, read).await?;
     let erased = read.value.by_id.is_empty() && app.is_erased(name).await;
     let is_long = are_long(
         hashes
@@ -202,32 +252,41 @@ pub(crate) async fn by_id(
     );
     off_workers_if(is_long, move || {
         let (read, unknown) = (read, Versions::default());
-        // Repetitions of an id share its meters.
         let found = BTreeSet::from_iter(&hashes).into_iter().map(|hash| {
             let found = read.value.by_id.get(hash);
             let versions = found.map_or(Some(&unknown), Option::as_ref)?;
-            Some((hash, (versions.is_void(), counting(versions))))
+            let expired = read.value.expired.get(hash);
+            Some((hash, Shown::new(versions, expired, selection)))
         });
         let found: BTreeMap<_, _> = found.collect::<Option<_>>().ok_or_else(too_large)?;
-        if !repeats_fit(&read.value, &hashes) {
+        let bytes_of = |hash: &ItemHash| json_bytes(&found[hash], REPEATED_BYTES_MAX);
+        if !repeats_fit(&hashes, bytes_of) {
             return Err(too_large());
         }
         let readings = ids.iter().zip(&hashes).map(|(id, hash)| {
-            let (voided, meters) = &found[hash];
+            let shown = &found[hash];
             ReadingAnswer {
                 tenant: name,
                 id,
-                voided: *voided,
-                meters,
-                expired: read.value.expired.get(hash),
+                voided: shown.voided,
+                meters: &shown.meters,
+                expired: &shown.expired,
                 erased,
                 exact: read.exact,
             }
         });
         let readings = readings.collect();
         let exact = read.exact;
-        app.large_answer(grant, &ReadingsByIdAnswer { readings, exact })
+        respond(app, grant, &ReadingsByIdAnswer { readings, exact })
     })
+}
+
+/// An id may have any number of meters, and each repeats the dimensions of its reading. So an
+/// answer is measured before it is built.
+fn respond(app: &App, grant: &Grant, answer: &impl Serialize) -> Result<Whole, Problem> {
+    let remedy = "Ask GET /readings/by-id for fewer ids or only for some meters (meter=NAME)";
+    let json = app.bodies.measure_and_hold(grant.client(), answer, remedy);
+    json.map(whole)
 }
 
 fn too_large() -> Problem {
@@ -256,19 +315,12 @@ fn are_long<'a>(mut meters: impl Iterator<Item = &'a str>) -> bool {
 }
 
 /// Whether the repetitions of ids in a request take at most [`REPEATED_BYTES_MAX`].
-fn repeats_fit(found: &MeterAnswer, hashes: &[ItemHash]) -> bool {
-    let bytes_of = |hash: &ItemHash| -> usize {
-        let versions = found.by_id.get(hash).into_iter().flatten();
-        let counting = (versions.flat_map(Versions::counting))
-            .map(|(meter, version)| METER_BYTES_MIN + meter.len() + version.parts().texts.len());
-        let expired = found.expired.get(hash).into_iter().flatten();
-        counting.chain(expired.map(|(meter, _)| meter.len())).sum()
-    };
+fn repeats_fit(hashes: &[ItemHash], bytes_of: impl Fn(&ItemHash) -> Option<usize>) -> bool {
     let mut repeats = BTreeMap::new();
     for hash in hashes {
         (repeats.entry(hash).and_modify(|times| *times += 1)).or_insert(0);
     }
     let repeated = repeats.into_iter().filter(|(_, times)| *times > 0);
-    let bytes: usize = repeated.map(|(hash, times)| times * bytes_of(hash)).sum();
-    bytes <= REPEATED_BYTES_MAX
+    let bytes = repeated.map(|(hash, times)| Some(times * bytes_of(hash)?));
+    (bytes.sum::<Option<usize>>()).is_some_and(|bytes| bytes <= REPEATED_BYTES_MAX)
 }

@@ -14,7 +14,7 @@ use crate::api::openapi_types::{ChangeProblems, HeldParam, IdParam, KeyProblems,
 use crate::api::post::event_schema::CloudEvent;
 use crate::api::post::item_schema::{Item, ItemOrItems};
 use crate::api::post::reading_schema::{Reading, ReadingOrReadings};
-use crate::api::post::{Accepted, Post, Posted};
+use crate::api::post::{Accepted, Post};
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
@@ -22,10 +22,7 @@ use crate::request::held_tokens::HeldTokens;
 use crate::request::known::{ReadingVoidsParams, ReadingsParams};
 use crate::request::params::{PathParams, QueryParams};
 use crate::response::Whole;
-use headcount_model::{GroupName, Version};
-
-/// The route of posts of readings.
-pub(crate) const READINGS_ROUTE: &str = "/readings";
+use headcount_model::{GroupName, PostKind, Version};
 
 /// Adds readings: amounts with a time, for sums by period and dimension.
 ///
@@ -38,7 +35,7 @@ pub(crate) const READINGS_ROUTE: &str = "/readings";
 /// field parameters. CloudEvents require `values`; in binary mode the body is the event's `data`.
 #[utoipa::path(
     post,
-    path = READINGS_ROUTE,
+    path = PostKind::Readings.path(),
     tag = "meters",
     params(HeldParam, ReadingsParams),
     request_body(
@@ -71,7 +68,7 @@ pub(crate) async fn post_readings(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Whole, Problem> {
-    let post = Post::new(&app, &grant, Posted::Readings);
+    let post = Post::new(&app, &grant, PostKind::Readings);
     post.answer(&query.unwrap_or_default(), headers, body).await
 }
 
@@ -80,7 +77,7 @@ pub(crate) async fn post_readings(
 /// Behaves like `POST /voids`. Items with the same ids are not affected.
 #[utoipa::path(
     post,
-    path = "/readings/voids",
+    path = PostKind::ReadingVoids.path(),
     tag = "taking back",
     params(HeldParam, ReadingVoidsParams),
     request_body(
@@ -107,7 +104,7 @@ pub(crate) async fn post_reading_voids(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Whole, Problem> {
-    let post = Post::new(&app, &grant, Posted::ReadingVoids);
+    let post = Post::new(&app, &grant, PostKind::ReadingVoids);
     post.answer(&query.unwrap_or_default(), headers, body).await
 }
 

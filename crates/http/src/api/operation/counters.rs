@@ -9,7 +9,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::api::clock;
-use crate::api::metering::meter_reads::older_format;
 use crate::api::openapi_types::KeyProblems;
 use crate::app::App;
 use crate::backlog;
@@ -42,11 +41,6 @@ pub(crate) struct CountersAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     wrong_clock: Option<String>,
-    /// During an upgrade: the features that are unavailable until all nodes have agreed on this
-    /// release's format, and the nodes that have not agreed yet. Otherwise absent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(required = false, nullable = false)]
-    older_format: Option<String>,
     /// The greatest horizon of the counters that answer, in UTC; absent if none has one.
     #[serde(
         skip_serializing_if = "Horizon::is_none",
@@ -163,6 +157,10 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     busy: bool,
+    /// Present if the counter waits for the history of a backup.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    not_restored: bool,
     /// Why the counter is unreachable or incomplete, or a note that batches are missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
@@ -201,7 +199,7 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     items: Option<u64>,
-    /// The number of readings of all tenants, voided or not; absent for release 0.5 and older.
+    /// The number of readings of all tenants, voided or not.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     readings: Option<u64>,
@@ -213,7 +211,7 @@ pub(crate) struct CounterAnswer {
     #[schema(required = false, value_type = String, format = DateTime)]
     expired_before: Horizon,
     /// The number of changes to stored readings since the counter started: a greater revision,
-    /// another meter, an earlier time or a void. Release 0.5 and older count them as duplicates.
+    /// another meter, an earlier time or a void.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     corrections: Option<u64>,
@@ -355,14 +353,13 @@ pub(crate) async fn get_counters(State(app): State<Arc<App>>, grant: Grant) -> W
         .iter()
         .filter_map(|counter| counter.status.as_ref().ok());
     let horizon = statuses.map(|status| status.horizon).max();
-    let spends = SpendReport::observe(&app, &counters);
+    let spends = SpendReport::observe(&app.spends, &app.recent_spends, &counters);
     json(&CountersAnswer {
         expired_before: horizon.unwrap_or_default(),
         last_backup_ms: app.last_backup_ms(&counters),
         wrong_clock: clock::check()
             .err()
             .map(|problem| problem.kind_and_detail().1),
-        older_format: older_format(&app),
         spend_lock: spends.holder.map(|holder| SpendLockHolder {
             name: holder.name,
             url: holder.url,
@@ -424,6 +421,7 @@ impl CounterAnswer {
             CounterState::Incomplete
         };
         self.reason = status.lack();
+        self.not_restored = status.not_restored;
         self.incomplete_ms = status.doubt_ms_ago;
         let (epoch, sequence) = status.last_applied.unzip();
         self.last_catch_up = status.last_catch_up;

@@ -20,7 +20,7 @@ use crate::request::known::{DRY_RUN, EraseParams};
 use crate::request::params::{PathParams, QueryParams};
 use crate::response::{Whole, json};
 use headcount_coordinator::{EraseError, WriteError};
-use headcount_model::Token;
+use headcount_replication::Token;
 
 /// Maximum number of tenants that a process reopens at a time.
 const REOPENINGS_MAX: usize = 64;
@@ -82,9 +82,9 @@ pub(crate) struct ReopenAnswer {
 /// Erases a tenant with all its items, events and voids.
 ///
 /// Afterwards, reads of the tenant return 0 and `erased`, lists omit the tenant, and its items are
-/// rejected as invalid. Responds once the erasure is durable. The request is idempotent; repeat it
-/// after a 503. Compaction eventually removes the tenant's data from the files, and `POST /purge`
-/// does so immediately.
+/// rejected as invalid. Responds once the erasure is durable, and every live coordinator refuses
+/// the tenant. The request is idempotent; repeat it after a 503. Compaction eventually removes the
+/// tenant's data from the files, and `POST /purge` does so immediately.
 #[utoipa::path(
     delete,
     path = "/tenants/{tenant}",
@@ -118,6 +118,10 @@ pub(crate) async fn erase_tenant(
     }
     let receipt = app.coordinator.erase(&tenant).await?;
     tracing::info!(%tenant, "tenant erased");
+    if let Some(notices) = &app.erasure_notices {
+        let spread = app.coordinator.spread_erasure(tenant, &*notices.client);
+        spread.await?;
+    }
     Ok(json(&EraseAnswer {
         tenant: name,
         erased: true,

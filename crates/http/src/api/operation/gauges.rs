@@ -25,7 +25,6 @@ pub(crate) fn report(view: &CounterInfo) {
         set(telemetry::COUNTER_LAG_BATCHES, batches as f64);
     }
     if let Some(ago_ms) = view.last_seen_ms_ago {
-        set(telemetry::COUNTER_SEEN_AGO, seconds(ago_ms));
         set(
             telemetry::COUNTER_SEEN,
             seconds(now_ms().saturating_sub(ago_ms)),
@@ -56,9 +55,6 @@ pub(crate) fn report(view: &CounterInfo) {
     }
     set(telemetry::COUNTER_EPOCHS, status.epochs as f64);
     set(telemetry::COUNTER_HOLES, status.holes as f64);
-    set(telemetry::COUNTER_REDELIVERIES, status.redeliveries as f64);
-    set(telemetry::COUNTER_SNAPSHOTS, status.snapshots as f64);
-    set(telemetry::COUNTER_FORKS, status.forks as f64);
 }
 
 /// Sets the process-wide gauges from the in-process counters, which have no URL. The tenant gauge
@@ -252,36 +248,6 @@ mod tests {
             !text.contains("headcount_store"),
             "its store is on another node:\n{text}"
         );
-    }
-
-    #[test]
-    fn deprecated_metrics_have_their_values_once() {
-        let recorder = PrometheusBuilder::new().build_recorder();
-        metrics::with_local_recorder(&recorder, || {
-            telemetry::describe();
-            report(&remote("c1", Ok(status())));
-            metrics::counter!(telemetry::POSTS_REJECTED, "reason" => "closed").increment(1);
-            telemetry::count(telemetry::REQUESTS_UNAUTHORIZED, 2);
-            telemetry::count(telemetry::CONFIRMS_TIMED_OUT, 3);
-            telemetry::count(telemetry::SNAPSHOTS_INGESTED, 4);
-        });
-        let text = telemetry::with_former_names(recorder.handle().render());
-        for line in [
-            r#"headcount_posts_refused_total{reason="closed"} 1"#,
-            "headcount_http_unauthorized_total 2",
-            "headcount_confirms_lost_total 3",
-            "headcount_snapshots_united_total 4",
-            r#"headcount_queue_messages{counter="c1"} 12"#,
-            r#"headcount_counter_seen_ago_seconds{counter="c1"} 0.25"#,
-            r#"headcount_counter_redeliveries{counter="c1"} 6"#,
-            r#"headcount_counter_snapshots{counter="c1"} 7"#,
-            r#"headcount_counter_forks{counter="c1"} 8"#,
-        ] {
-            assert_lines(&text, &[line]);
-            let name = line.split([' ', '{']).next().expect("a name");
-            let help = format!("# HELP {name} Deprecated");
-            assert_eq!(text.matches(&help).count(), 1, "{help} in\n{text}");
-        }
     }
 
     #[test]

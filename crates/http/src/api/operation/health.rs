@@ -23,7 +23,8 @@ use crate::request::known::{FOR, ReadyParams};
 use crate::request::params::QueryParams;
 use crate::response::{Whole, json};
 use headcount_coordinator::CounterInfo;
-use headcount_model::{NOT_RESTORED, Partition};
+use headcount_model::Partition;
+use headcount_replication::NOT_RESTORED;
 use headcount_runtime::supervisor::UnaskedEnd;
 
 /// The paths that are served even when the limit of connections is reached.
@@ -130,6 +131,21 @@ fn ready_for_writes(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> 
     if app.dates_items {
         clock::check()?;
     }
+    check_log(app)?;
+    if let Some(name) = app.coordinator.log_state().lagging {
+        return Err(Problem::not_ready(format!(
+            "Posts are refused because the counter {name} is too far behind. See GET /counters."
+        )));
+    }
+    let local = counters.iter().filter(|counter| counter.url.is_none());
+    match local.filter_map(problem_of).next() {
+        Some(problem) => Err(Problem::not_ready(problem)),
+        None => Ok(()),
+    }
+}
+
+/// Fails if the log takes nothing: neither batches, nor the barriers of exact reads.
+fn check_log(app: &App) -> Result<(), Problem> {
     let log = app.coordinator.log_state();
     if !log.connected {
         let failed = (app.refusal)().map(|why| format!("{BROKER_FAILED}: {why}."));
@@ -141,16 +157,7 @@ fn ready_for_writes(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> 
             "The broker accepts no messages: it is short of memory or disk.",
         ));
     }
-    if let Some(name) = log.lagging {
-        return Err(Problem::not_ready(format!(
-            "Posts are refused because the counter {name} is too far behind. See GET /counters."
-        )));
-    }
-    let local = counters.iter().filter(|counter| counter.url.is_none());
-    match local.filter_map(problem_of).next() {
-        Some(problem) => Err(Problem::not_ready(problem)),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// Checks the coordinator's own preconditions for exact reads. Does not check the counters.
@@ -165,17 +172,18 @@ fn can_be_exact(app: &App) -> Result<(), Problem> {
         );
         return Err(Problem::not_ready(with_refusal(&not_yet, (app.refusal)())));
     }
-    Ok(())
+    check_log(app)
 }
 
+/// A store that waits for a backup's history may call itself complete, but then has a doubt.
 fn is_complete(counter: &CounterInfo) -> bool {
     let status = counter.status.as_ref();
-    status.is_ok_and(|status| status.complete) && !is_not_restored(counter)
+    status.is_ok_and(|status| status.complete && status.doubt.is_none())
 }
 
 fn is_not_restored(counter: &CounterInfo) -> bool {
     let status = counter.status.as_ref();
-    status.is_ok_and(|status| status.doubt.as_deref() == Some(NOT_RESTORED))
+    status.is_ok_and(|status| status.not_restored)
 }
 
 /// Formats a suffix such as ` for partitions 0, 3`; empty if the cluster has one partition.
@@ -343,7 +351,8 @@ mod tests {
             },
         ] {
             coordinator.set_log_state(state.clone());
-            assert_eq!(statuses(&routes).await, [503, 503, 200], "{state:?}");
+            let reads = if state.lagging.is_some() { 200 } else { 503 };
+            assert_eq!(statuses(&routes).await, [503, 503, reads], "{state:?}");
         }
         coordinator.set_log_state(well());
         coordinator.remove_member("c");

@@ -49,8 +49,8 @@ async fn accept(
     let request: LossRequest = receive(&app.bodies, &headers, body).await?;
     if request.complete == request.counters.is_empty() {
         return Err(Problem::loss_refused(
-            "The request makes counters complete but does not name their losses, as in earlier \
-             releases. Use the accept-loss command of the coordinator's release.",
+            "The request makes counters complete but does not name their losses. Use the \
+             accept-loss command of the coordinator's release.",
         ));
     }
     let counters: Vec<_> = request.counters.clone().into_iter().collect();
@@ -84,26 +84,25 @@ async fn accept(
 mod tests {
     use super::*;
     use crate::app::HttpLimits;
-    use crate::internal::tests::{JSON, LIMITS, SECRET, problem, text};
+    use crate::internal::tests::{JSON, LIMITS, SECRET, call_signed, problem, text};
     use crate::routing::routes;
     use crate::routing::routes::tests::call;
     use headcount_auth::ClusterSecret;
     use headcount_coordinator::{AdmissionLimits, Coordinator, CoordinatorOptions};
     use headcount_counter::{CounterTask, apply};
     use headcount_log::local;
-    use headcount_model::{
-        BarrierEpochs, Batch, BatchId, CounterName, Entropy, Epoch, ItemHash, LossId, Partition,
-        Partitioning, TenantItems, TenantName,
+    use headcount_model::{ItemHash, Partition, TenantItems, TenantName};
+    use headcount_replication::{
+        BarrierEpochs, Batch, BatchId, CounterName, Entropy, Epoch, LossId,
     };
     use headcount_rpc::messages::{Loss, LossPlan, Message};
     use headcount_runtime::supervisor::Supervisor;
+    use headcount_store::Store;
     use headcount_store::memory::MemoryStore;
-    use headcount_store::{Store, StoreShape};
 
     /// A batch of a coordinator that is gone.
     fn batch(sequence: u64) -> Batch {
         let id = BatchId {
-            partition: Partition(0),
             epoch: Epoch(7),
             sequence,
         };
@@ -126,9 +125,7 @@ mod tests {
 
     /// A coordinator with one counter, which may have lost something and lacks two batches.
     fn coordinator() -> Coordinator {
-        let mut store = MemoryStore::new(StoreShape {
-            partitioning: Partitioning::SINGLE,
-        });
+        let mut store = MemoryStore::default();
         for sequence in [1, 4] {
             apply(&mut store, &batch(sequence)).expect("applied");
         }
@@ -149,7 +146,6 @@ mod tests {
         let coordinator = Coordinator::new(
             Epoch(1),
             BarrierEpochs::new(Epoch(2), Entropy::default),
-            Partitioning::SINGLE,
             &log,
             Vec::new(),
             options,
@@ -168,11 +164,7 @@ mod tests {
         };
         let app = || App::new(coordinator.clone(), limits, Box::new(String::new));
         let secret = ClusterSecret::new(SECRET).expect("allowed");
-        // Accept unsigned requests, as older releases send them.
-        secret.open();
-        let secret = Some(secret);
-        let service = routes(app().with_loss_acceptance(secret));
-        let right = ("authorization", "Bearer 0123456789abcdef");
+        let service = routes(app().with_loss_acceptance(Some(secret)));
         let wanted = |first| {
             let loss = Loss { first, ..loss() };
             let name = CounterName::new("c2").expect("a name");
@@ -188,7 +180,7 @@ mod tests {
         assert_eq!(problem(refused).await, (401, "unauthorized".into()));
         let refused = call(&service, "GET", LOSS_PATH, &[], "").await;
         assert_eq!(problem(refused).await, (401, "unauthorized".into()));
-        let plan = text(call(&service, "GET", LOSS_PATH, &[right], "").await).await;
+        let plan = text(call_signed(&service, "GET", LOSS_PATH, "").await).await;
         let expected = LossPlan {
             missing: vec![loss()],
             incomplete: vec!["c2".into()],
@@ -196,15 +188,15 @@ mod tests {
             ..LossPlan::default()
         };
         assert_eq!(LossPlan::decode(plan.as_bytes()).expect("a plan"), expected);
-        let accepted = call(&service, "POST", LOSS_PATH, &[JSON, right], &body(2)).await;
+        let accepted = call_signed(&service, "POST", LOSS_PATH, &body(2)).await;
         let receipt = LossReceipt::decode(text(accepted).await.as_bytes()).expect("a receipt");
         assert_eq!(receipt.accepted, wanted(2));
         assert_eq!(receipt.now_complete, ["c2"]);
-        let refused = call(&service, "POST", LOSS_PATH, &[JSON, right], &body(1)).await;
+        let refused = call_signed(&service, "POST", LOSS_PATH, &body(1)).await;
         assert_eq!(problem(refused).await, (409, "loss-refused".into()));
 
         let without = routes(app());
-        let refused = call(&without, "GET", LOSS_PATH, &[right], "").await;
+        let refused = call(&without, "GET", LOSS_PATH, &[], "").await;
         assert_eq!(problem(refused).await, (404, "not-found".into()));
     }
 }

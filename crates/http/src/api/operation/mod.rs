@@ -4,6 +4,7 @@
 
 pub(crate) mod counters;
 pub(crate) mod erasure;
+pub(crate) mod erasure_notices;
 pub(crate) mod expiry;
 pub(crate) mod flagged;
 pub(crate) mod gauges;

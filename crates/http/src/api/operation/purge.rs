@@ -49,6 +49,10 @@ pub(crate) struct PurgingCounter {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     problem: Option<String>,
+    /// Present if that problem is a lack of disk space.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    lacks_space: bool,
 }
 
 /// Begins to remove the data of all erased tenants from the counters' files.
@@ -129,6 +133,7 @@ fn answer(counters: Vec<CounterPurge>) -> Whole {
         running: counter.progress.running,
         keys_left: counter.progress.keys_left,
         problem: counter.progress.problem,
+        lacks_space: counter.progress.lacks_space,
     });
     let counters = counters.collect();
     json(&PurgeAnswer { running, counters })

@@ -38,7 +38,7 @@ pub(crate) struct Event;
 pub(crate) enum EventOrEvents {
     /// One event.
     One(SingleEvent),
-    /// At most 400,000 events. Either all or none are accepted, unless `partial` is set.
+    /// At most 400,000 events. If one is invalid, none are accepted, unless `partial` is set.
     Many(Vec<Event>),
 }
 

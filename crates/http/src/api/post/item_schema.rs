@@ -32,7 +32,7 @@ pub(crate) struct Item {
 pub(crate) enum ItemOrItems {
     /// One item.
     One(SingleItem),
-    /// At most 400,000 items. Either all or none are accepted, unless `partial` is set.
+    /// At most 400,000 items. If one is invalid, none are accepted, unless `partial` is set.
     Many(Vec<Item>),
 }
 

@@ -4,9 +4,9 @@
 //! Invariant: a post is answered with 200 only if its accepted items are durable.
 
 mod conflicts;
+mod declared;
 pub(super) mod event_schema;
 pub(super) mod item_schema;
-mod reading_body;
 pub(super) mod reading_schema;
 mod validity;
 
@@ -19,14 +19,12 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use self::conflicts::{ReadingConflict, conflicts, is_outranked_in_post};
-use self::reading_body::{OWN_ATTRIBUTES, ReadingBody};
+use self::declared::Declared;
 use self::validity::{LeftOut, Validity};
 use super::clock;
 use crate::app::App;
 use crate::body::decompress::unpack;
-use crate::body::media::{self, EventMedia, Packing};
 use crate::body::memory_budget::BodyPermit;
-use crate::body::sniff;
 use crate::connection::audit::Voids;
 use crate::error::Problem;
 use crate::json::to_json;
@@ -35,12 +33,9 @@ use crate::request::held_tokens::HeldTokens;
 use crate::request::known::{self, Param};
 use crate::request::post_query::PostQuery;
 use crate::response::{Whole, whole};
-use headcount_model::{MissedReading, Misses, Token};
-use headcount_parse::{
-    ByReason, Dated, Findings, Format, ItemError, Items, Layout, PostedReading, Rules, Timing,
-    parse_binary_by, parse_by, parse_dated_by, parse_named,
-};
-use headcount_runtime::clock::now_ms;
+use headcount_model::{MissedReading, Misses, PostKind};
+use headcount_parse::{ByReason, Encoding, Findings, ItemError, Items, PostedReading};
+use headcount_replication::Token;
 
 /// Maximum size of a body that is parsed on the thread that received it, in bytes. A longer one
 /// would block other requests on that thread for more than about a millisecond.
@@ -160,61 +155,20 @@ impl Accepted {
     }
 }
 
-/// The route that a post was sent to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Posted {
-    Items,
-    Events,
-    Voids,
-    Readings,
-    ReadingVoids,
-}
-
-impl Posted {
-    /// The query parameters that the route accepts.
-    fn params(self) -> &'static [&'static Param] {
-        match self {
-            Self::Items => known::ItemsParams::ALL,
-            Self::Voids => known::VoidsParams::ALL,
-            Self::ReadingVoids => known::ReadingVoidsParams::ALL,
-            Self::Events => known::EventsParams::ALL,
-            Self::Readings => known::ReadingsParams::ALL,
-        }
+/// The query parameters that a kind of post accepts.
+fn params(kind: PostKind) -> &'static [&'static Param] {
+    match kind {
+        PostKind::Items => known::ItemsParams::ALL,
+        PostKind::Voids => known::VoidsParams::ALL,
+        PostKind::ReadingVoids => known::ReadingVoidsParams::ALL,
+        PostKind::Events => known::EventsParams::ALL,
+        PostKind::Readings => known::ReadingsParams::ALL,
     }
-
-    /// Whether the route uses the clock, to timestamp items or to validate their times.
-    fn needs_clock(self, dates_items: bool) -> bool {
-        match self {
-            Self::Items => dates_items,
-            Self::Events | Self::Readings => true,
-            Self::Voids | Self::ReadingVoids => false,
-        }
-    }
-
-    fn voids(self) -> bool {
-        matches!(self, Self::Voids | Self::ReadingVoids)
-    }
-}
-
-/// The kind and format of a body's records.
-enum Content {
-    Items(Format),
-    Dated(Dated),
-    Named(Box<Layout>, Timing, Format),
-    Readings(Box<ReadingBody>),
-}
-
-/// How a body is parsed.
-struct ParseOptions {
-    content: Content,
-    validity: Validity,
-    items_max: usize,
 }
 
 /// The options from a post's query string and headers.
 struct Head {
-    /// The body's content and compression; `None` for an event in CloudEvents binary mode.
-    declared: Option<(Content, Option<Packing>)>,
+    declared: Declared,
     left_out: LeftOut,
     earlier: HeldTokens,
 }
@@ -233,18 +187,18 @@ struct Parsed {
 pub(crate) struct Post<'a> {
     app: &'a App,
     grant: &'a Grant,
-    posted: Posted,
+    kind: PostKind,
     findings: Findings,
     /// A summary of the post's voids, for the audit log.
     voids: Option<Voids>,
 }
 
 impl<'a> Post<'a> {
-    pub(crate) fn new(app: &'a App, grant: &'a Grant, posted: Posted) -> Self {
+    pub(crate) fn new(app: &'a App, grant: &'a Grant, kind: PostKind) -> Self {
         Self {
             app,
             grant,
-            posted,
+            kind,
             findings: Findings::default(),
             voids: None,
         }
@@ -295,15 +249,14 @@ impl<'a> Post<'a> {
     }
 
     fn head(&self, query: &str, headers: &HeaderMap) -> Result<Head, Problem> {
-        let query = PostQuery::parse(query, self.posted.params())?;
+        let query = PostQuery::parse(query, params(self.kind))?;
         // Reject a rate-limited key before spending time on parsing.
         self.grant.take_items(0)?;
         // If the URL's own tenant is forbidden, the key is wrong: the sender must keep its items.
-        let may_leave_out = !self.posted.voids() && !query.names_tenant();
+        let may_leave_out = !self.kind.is_void() && !query.names_tenant();
         let (partial, names_fields) = (query.partial, query.names_fields());
-        let declared = declared(self.posted, query, self.app.dates_items, headers)?;
-        let is_cloud_event_batch =
-            matches!(declared, Some((Content::Dated(Dated::CloudEventBatch), _)));
+        let declared = Declared::new(self.app, self.kind, query, headers)?;
+        let is_cloud_event_batch = declared.spec.encoding == Encoding::CloudEventBatch;
         let head = Head {
             left_out: match (
                 partial,
@@ -316,7 +269,7 @@ impl<'a> Post<'a> {
             earlier: HeldTokens::of(headers),
             declared,
         };
-        if self.posted.needs_clock(self.app.dates_items) {
+        if head.declared.spec.needs_clock() {
             clock::check()?;
         }
         Ok(head)
@@ -333,19 +286,14 @@ impl<'a> Post<'a> {
         let (app, client) = (self.app, self.grant.client());
         let head = self.head(query, &headers)?;
         let (body, mut permit) = app.bodies.receive(client, body).await?;
-        let (content, packing) = match head.declared {
-            Some((content, packing))
-                if packing.is_some() || body.len() > PARSE_INLINE_BYTES_MAX =>
-            {
-                (content, packing)
-            }
-            _ => return self.parse(head, &headers, &body, permit),
-        };
-        drop(headers);
-        let options = self.options(content, head.left_out);
+        let is_small = body.len() <= PARSE_INLINE_BYTES_MAX;
+        if head.declared.packing.is_none() && (is_small || head.declared.ignores_body()) {
+            return self.parse(head, &headers, &body, permit);
+        }
+        let (declared, validity) = (head.declared, Validity::now(app, self.grant, head.left_out));
         let limits = app.limits.bodies;
         // A large body counts against its client's quota already.
-        if body.len() <= PARSE_INLINE_BYTES_MAX && !permit.may_wait() {
+        if is_small && !permit.may_wait() {
             return Err(Problem::bodies_in_flight());
         }
         let parser = app.parsers.permit(client, limits).await?;
@@ -357,12 +305,17 @@ impl<'a> Post<'a> {
             // The closure owns the permits: if the client disconnects, they are held as long as the
             // body is.
             let mut found = Findings::default();
-            let items = match packing {
-                None => options.parse(&body, &mut permit, &mut found),
+            let mut parse = |body: &[u8], permit: &mut BodyPermit| {
+                validity.apply(permit, &mut found, |rules| {
+                    declared.parse(&headers, body, rules)
+                })
+            };
+            let items = match declared.packing {
+                None => parse(&body, &mut permit),
                 Some(packing) => {
                     let unpacked = unpack(packing, &body, limits.body_bytes_max, &mut permit);
                     drop(body);
-                    unpacked.and_then(|body| options.parse(&body, &mut permit, &mut found))
+                    unpacked.and_then(|body| parse(&body, &mut permit))
                 }
             };
             (items, permit, found, parser)
@@ -387,15 +340,10 @@ impl<'a> Post<'a> {
         body: &[u8],
         mut permit: BodyPermit,
     ) -> Result<Parsed, Problem> {
-        let items = if let Some((content, _)) = head.declared {
-            let options = self.options(content, head.left_out);
-            options.parse(body, &mut permit, &mut self.findings)?
-        } else {
-            let validity = Validity::now(self.app, self.grant, self.posted, head.left_out);
-            validity.apply(&mut permit, &mut self.findings, |rules| {
-                parse_binary_event(headers, rules)
-            })?
-        };
+        let validity = Validity::now(self.app, self.grant, head.left_out);
+        let items = validity.apply(&mut permit, &mut self.findings, |rules| {
+            head.declared.parse(headers, body, rules)
+        })?;
         Ok(Parsed {
             items,
             permit,
@@ -404,17 +352,9 @@ impl<'a> Post<'a> {
         })
     }
 
-    fn options(&self, content: Content, left_out: LeftOut) -> ParseOptions {
-        ParseOptions {
-            content,
-            validity: Validity::now(self.app, self.grant, self.posted, left_out),
-            items_max: self.app.limits.items_max,
-        }
-    }
-
     /// Makes the items durable, and returns the JSON of the response.
     async fn commit(&mut self, parsed: Parsed) -> Result<Bytes, Problem> {
-        let (app, grant, posted) = (self.app, self.grant, self.posted);
+        let (app, grant, kind) = (self.app, self.grant, self.kind);
         let Parsed {
             items,
             permit,
@@ -429,13 +369,13 @@ impl<'a> Post<'a> {
         grant.take_items(items.count)?;
         // From here on, the coordinator's admission limit accounts for the items.
         let held = (!items.left_out.is_empty()).then(|| permit.keep_only_errors());
-        let groups = match posted {
-            Posted::Readings if !app.keeps_reading_ids => items.tenants.without_ids(),
-            Posted::Items | Posted::Events | Posted::Readings => items.tenants,
-            Posted::Voids => items.tenants.into_voids(),
-            Posted::ReadingVoids => items.tenants.into_reading_voids(),
+        let groups = match kind {
+            PostKind::Readings if !app.keeps_reading_ids => items.tenants.without_ids(),
+            PostKind::Items | PostKind::Events | PostKind::Readings => items.tenants,
+            PostKind::Voids => items.tenants.into_voids(),
+            PostKind::ReadingVoids => items.tenants.into_reading_voids(),
         };
-        if posted.voids() {
+        if kind.is_void() {
             // Warnings about ignored times and amounts do not apply to voids.
             self.findings.doubtful = ByReason::default();
             self.voids = Some(Voids::of(&groups));
@@ -455,14 +395,14 @@ impl<'a> Post<'a> {
         let mut answer = Accepted {
             accepted: items.count,
             // `new` reveals whether ids were counted before, so it requires the scope `read`.
-            new: receipt.new.filter(|_| !posted.voids() && grant.may_read()),
+            new: receipt.new.filter(|_| !kind.is_void() && grant.may_read()),
             after: token.as_ref().and_then(|token| earlier.merged_with(token)),
             token,
             errors: partial.then_some(items.left_out),
             warnings: self.findings.warnings(),
             ..Accepted::default()
         };
-        if answer.new.is_some() && posted == Posted::Readings {
+        if answer.new.is_some() && kind == PostKind::Readings {
             answer.report(&items.readings, &receipt.misses);
         }
         Ok(match held {
@@ -472,109 +412,11 @@ impl<'a> Post<'a> {
     }
 }
 
-/// Applies the field names from the query string to the declared content.
-fn named(
-    declared: Option<(Content, Option<Packing>)>,
-    layout: Box<Layout>,
-) -> Result<(Content, Option<Packing>), Problem> {
-    let (timing, format, packing) = match declared {
-        Some((Content::Items(format), packing)) => (Timing::Undated, format, packing),
-        Some((Content::Dated(Dated::Items(format)), packing)) => {
-            (Timing::Now(now()), format, packing)
-        }
-        Some((Content::Dated(Dated::Events(format)), packing)) => {
-            (Timing::Own(now()), format, packing)
-        }
-        _ => {
-            return Err(Problem::invalid_parameter(OWN_ATTRIBUTES));
-        }
-    };
-    Ok((Content::Named(layout, timing, format), packing))
-}
-
-/// Determines the body's content and compression; `None` for an event in CloudEvents binary mode.
-fn declared(
-    posted: Posted,
-    query: PostQuery,
-    dates_items: bool,
-    headers: &HeaderMap,
-) -> Result<Option<(Content, Option<Packing>)>, Problem> {
-    let declared = match posted {
-        Posted::Items | Posted::Voids | Posted::ReadingVoids => match media::of(headers)? {
-            (format, packing) if dates_items && posted == Posted::Items => {
-                Some((Content::Dated(Dated::Items(format)), packing))
-            }
-            (format, packing) => Some((Content::Items(format), packing)),
-        },
-        Posted::Events => match media::of_events(headers)? {
-            EventMedia::Body(dated, packing) => Some((Content::Dated(dated), packing)),
-            EventMedia::Headers => None,
-        },
-        Posted::Readings => {
-            let (body, packing) = ReadingBody::declared(query, headers)?;
-            return Ok(Some((Content::Readings(Box::new(body)), packing)));
-        }
-    };
-    match query.layout {
-        Some(layout) => named(declared, layout).map(Some),
-        None => Ok(declared),
-    }
-}
-
-impl ParseOptions {
-    fn parse(
-        &self,
-        body: &[u8],
-        permit: &mut BodyPermit,
-        findings: &mut Findings,
-    ) -> Result<Items, Problem> {
-        self.validity
-            .apply(permit, findings, |rules| self.parse_by(body, rules))
-    }
-
-    fn parse_by(&self, body: &[u8], rules: Rules<'_>) -> Result<Items, Problem> {
-        let items_max = self.items_max;
-        let parsed = match &self.content {
-            Content::Items(format) => parse_by(*format, body, items_max, rules),
-            Content::Dated(dated) => parse_dated_by(*dated, now(), body, items_max, rules),
-            Content::Named(layout, timing, format) => {
-                parse_named((layout, *timing), *format, body, items_max, rules)
-            }
-            Content::Readings(readings) => readings.parse(body, items_max, rules),
-        };
-        let dated = match &self.content {
-            Content::Items(format) | Content::Named(.., format) => Dated::Items(*format),
-            Content::Dated(dated) => *dated,
-            Content::Readings(readings) => readings.dated,
-        };
-        match (parsed, dated) {
-            (Ok(items), _) if items.left_out.is_empty() => Ok(items),
-            (faulty, Dated::Items(format) | Dated::Events(format)) => {
-                sniff::explain(faulty, format, body)
-            }
-            // The hints suggest formats that do not apply to CloudEvents.
-            (faulty, Dated::CloudEvent | Dated::CloudEventBatch) => Ok(faulty?),
-        }
-    }
-}
-
-/// Parses a binary-mode CloudEvent from the headers. The body is the event's data, and is ignored.
-fn parse_binary_event(headers: &HeaderMap, rules: Rules<'_>) -> Result<Items, Problem> {
-    let mut headers = headers
-        .iter()
-        .map(|(name, value)| (name.as_str(), value.as_bytes()));
-    Ok(parse_binary_by(&mut headers, now(), rules)?)
-}
-
-/// The Unix time, in seconds.
-fn now() -> i64 {
-    (now_ms() / 1_000).cast_signed()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headcount_model::{Epoch, Partition};
+    use headcount_model::Partition;
+    use headcount_replication::Epoch;
 
     #[test]
     fn a_post_never_gets_the_response_of_another() {

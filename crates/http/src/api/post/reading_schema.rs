@@ -28,7 +28,7 @@ pub(crate) struct Reading;
 pub(crate) enum ReadingOrReadings {
     /// One reading.
     One(SingleReading),
-    /// At most 400,000 readings. Either all or none are accepted, unless `partial` is set.
+    /// At most 400,000 readings. If one is invalid, none are accepted, unless `partial` is set.
     Many(Vec<Reading>),
 }
 

@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::Posted;
 use crate::app::App;
 use crate::body::memory_budget::BodyPermit;
 use crate::error::Problem;
@@ -27,7 +26,6 @@ pub(super) enum LeftOut {
 /// The rules of one post.
 pub(super) struct Validity {
     left_out: LeftOut,
-    voids_readings: bool,
     /// `None` if no tenant was ever erased.
     erased: Option<Arc<ErasedTenants>>,
     /// The sender's grant, if its key is only for some tenants.
@@ -37,17 +35,16 @@ pub(super) struct Validity {
 impl Validity {
     /// Captures the current rules. Call this only after the whole body has arrived.
     #[inline]
-    pub(super) fn now(app: &App, grant: &Grant, posted: Posted, left_out: LeftOut) -> Self {
+    pub(super) fn now(app: &App, grant: &Grant, left_out: LeftOut) -> Self {
         Self {
             left_out,
-            voids_readings: posted == Posted::ReadingVoids,
             erased: app.coordinator.erased(),
             restricted: grant.restricted().map(|_| grant.clone()),
         }
     }
 
-    /// Runs `parse`. If the body contains an erased or forbidden tenant, runs `parse` again to
-    /// locate that tenant's items.
+    /// Runs `parse`, and charges `permit` for the errors of the items that are left out. If these
+    /// lack room, the post gets 413, or 503 if other requests are the cause.
     #[inline]
     pub(super) fn apply(
         &self,
@@ -55,10 +52,31 @@ impl Validity {
         findings: &mut Findings,
         parse: impl Fn(Rules<'_>) -> Result<Items, Problem>,
     ) -> Result<Items, Problem> {
+        let mut is_busy = false;
+        let reserve = |bytes| {
+            let is_taken = permit.take_for_errors(bytes);
+            is_busy |= !is_taken && permit.could_take(bytes);
+            is_taken
+        };
+        match self.run_passes(reserve, findings, parse) {
+            Err(_) if is_busy => Err(Problem::bodies_in_flight()),
+            parsed => parsed,
+        }
+    }
+
+    /// Runs `parse`. If the body contains an erased or forbidden tenant, runs `parse` again to
+    /// locate that tenant's items.
+    #[inline]
+    fn run_passes(
+        &self,
+        mut reserve: impl FnMut(usize) -> bool,
+        findings: &mut Findings,
+        parse: impl Fn(Rules<'_>) -> Result<Items, Problem>,
+    ) -> Result<Items, Problem> {
         let mut reserved_bytes = 0;
         let mut has_room = |bytes: usize| {
             reserved_bytes += bytes;
-            permit.take_for_errors(bytes)
+            reserve(bytes)
         };
         let items = parse(self.rules(&mut has_room, findings))?;
         let Some((erased, forbidden)) = self.barred(&items) else {
@@ -69,7 +87,7 @@ impl Validity {
         let mut has_room = |bytes: usize| {
             let reused = bytes.min(reserved_bytes);
             reserved_bytes -= reused;
-            reused == bytes || permit.take_for_errors(bytes - reused)
+            reused == bytes || reserve(bytes - reused)
         };
         parse(Rules {
             erased: erased.as_deref(),
@@ -115,7 +133,6 @@ impl Validity {
             LeftOut::Invalid | LeftOut::InvalidAndForbidden => Invalid::IsLeftOut(has_room),
         };
         Rules {
-            voids_readings: self.voids_readings,
             findings: Some(findings),
             ..invalid.into()
         }

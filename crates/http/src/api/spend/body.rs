@@ -188,17 +188,14 @@ fn text(raw: &RawValue) -> Cow<'_, str> {
 /// The start and the end of a period, in Unix milliseconds.
 fn bounds_ms(from: &str, to: &str, zone: Option<&TimeZone>) -> Result<[u64; 2], Problem> {
     // A schedule uses the present time only as the default of `to`.
-    let (utc, now) = (TimeZone::UTC, 0);
+    let now = 0;
     let period = Asked {
         from,
         to: Some(to),
         step: None,
-        zone: zone.unwrap_or(&utc),
+        zone,
     };
-    let schedule = match zone {
-        Some(_) => Schedule::new_at(Resolution::Millisecond, period, now),
-        None => Schedule::following_from_at(Resolution::Millisecond, period, now),
-    };
+    let schedule = Schedule::new(Resolution::Millisecond, period, now);
     let schedule = schedule.map_err(|error| Problem::invalid_parameter(format!("{error}.")))?;
     let bounds = schedule.boundaries_ms();
     Ok([bounds[0], bounds[1]])

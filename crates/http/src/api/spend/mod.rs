@@ -2,7 +2,6 @@
 //!
 //! Invariant: a 4xx stores nothing, and only a key that may read the tenant learns a total.
 
-mod backend;
 mod body;
 pub(crate) mod forward;
 mod outcomes;
@@ -28,7 +27,7 @@ use super::clock;
 use super::ids::items::PostProblems;
 use super::ids::usage::key_name;
 use super::openapi_types::{ExpiredPeriod, HeldParam, KeyProblems};
-use crate::app::{App, KeyBackend};
+use crate::app::App;
 use crate::body::media;
 use crate::connection::caller::Caller;
 use crate::error::{PROBLEM_JSON, Problem};
@@ -36,7 +35,7 @@ use crate::request::grant::{Grant, unauthorized};
 use crate::request::held_tokens::HeldTokens;
 use crate::request::params::QueryParams;
 use crate::response::{Whole, whole};
-use headcount_coordinator::spend::Spend;
+use headcount_coordinator::spend::{Spend, Spender};
 use headcount_parse::Findings;
 
 pub(crate) const SPEND_ROUTE: &str = "/spend";
@@ -54,8 +53,8 @@ pub(super) fn route() -> UtoipaMethodRouter<Arc<App>> {
 /// API key needs the scopes `write` and `read`. After an expiry, each limit needs a `from` at the
 /// horizon or later.
 ///
-/// After a 503 or a lost connection the reading may count. Send the same spend again, and void its
-/// id if no attempt gets 200.
+/// After a 503 or a lost connection the reading may count. Send the same spend again. If no
+/// attempt gets 200, cancel it: post a reading with its id and time, revision 1, and zeros.
 #[utoipa::path(
     post,
     path = SPEND_ROUTE,
@@ -180,14 +179,11 @@ impl SpendRequest<'_> {
         }
         grant.take_items(1)?;
         let (began, tenant) = (Instant::now(), spend.tenant().clone());
-        let backend = KeyBackend {
-            app: Arc::clone(app),
-            grant: grant.clone(),
+        let spender = Spender {
+            key: key_name(grant),
+            sender: Some(grant.sender()),
         };
-        let forward =
-            |holder, spend: &Spend| forward::send(app, holder, spend.to_message(key_name(grant)));
-        let decided = app.spends.route(&app.coordinator, backend, spend, forward);
-        let mut decided = decided.await.map_err(undecided);
+        let mut decided = app.spends.route(spender, spend).await.map_err(undecided);
         if app.is_erased(tenant.as_str()).await {
             decided = Err(erased());
         }

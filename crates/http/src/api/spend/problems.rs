@@ -16,7 +16,7 @@ pub(super) fn erased() -> Problem {
 }
 
 /// A limit has no `from`, or begins before `horizon`.
-pub(super) fn expired(horizon: Horizon) -> Problem {
+fn expired(horizon: Horizon) -> Problem {
     Problem::expired_without_remedy(horizon).with_hint(
         "Each limit needs a from that has not expired. For a balance, set from to exactly that \
          instant, which has the carried amount. Nothing was stored.",
@@ -35,7 +35,7 @@ fn unreadable(problem: Problem) -> Problem {
     }
 }
 
-pub(super) fn undecided(error: SpendError<Problem>) -> Problem {
+pub(super) fn undecided(error: SpendError) -> Problem {
     match error {
         SpendError::Write(WriteError::TimedOut) => Problem::outcome_unknown(
             "The reading may count or not: reading this tenant's totals, or the commit, took too \
@@ -43,8 +43,12 @@ pub(super) fn undecided(error: SpendError<Problem>) -> Problem {
         ),
         SpendError::Write(error) => error.into(),
         SpendError::Barrier(error) => error.into(),
-        SpendError::Read(problem) => unreadable(problem),
-        SpendError::Forward(problem) => problem,
+        SpendError::Read(error) => unreadable(error.into()),
+        SpendError::Unreachable(why) => Problem::outcome_unknown(format!(
+            "The reading may count or not: {why}. Resend the request; no reading counts twice."
+        )),
+        SpendError::Erased => erased(),
+        SpendError::Relayed { kind, detail } => Problem::relayed(&kind, detail),
         SpendError::Inexact => Problem::no_counter(
             "Nothing was stored, because a total is not known exactly. Resend the request, or see \
              GET /counters.",

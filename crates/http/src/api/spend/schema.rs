@@ -12,7 +12,8 @@ use super::body::LIMITS_MAX;
 use crate::api::post::reading_schema::{Reading, any_of};
 use crate::error::Problem;
 use headcount_coordinator::spend::Standing;
-use headcount_model::{Decimal, Token};
+use headcount_model::Decimal;
+use headcount_replication::Token;
 
 /// A spend whose reading counts.
 #[derive(Serialize, ToSchema)]

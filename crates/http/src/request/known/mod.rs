@@ -98,6 +98,9 @@ parameters! {
     /// Lists only readings with a value in this meter, and omits their other values. Repeat the
     /// parameter to select several meters.
     METERS = Param::new(METER.name, Vec::<NameText>::schema).within(0, 256);
+    /// Omits all other meters from `meters` and `expired`. Repeat the parameter to select several
+    /// meters.
+    LOOKUP_METERS = METERS;
 
     /// Lists only tenants with this prefix.
     PREFIX = Param::new("prefix", String::schema).within(0, TENANT_CHARS_MAX);
@@ -186,10 +189,10 @@ parameters! {
     /// effect of that request. Up to 128 tokens can be given: repeat the parameter, or put commas
     /// between them.
     AFTER = Param::new("after", Vec::<TokenText>::schema).within(0, TOKENS_MAX);
-    /// What an answer must include to be exact. `session` (default): every item that this
-    /// coordinator acknowledged before, and nothing less than its earlier answers. `strong`: every
-    /// item that any coordinator acknowledged before. `eventual`: no requirement; the answer is
-    /// what is known immediately, and is never exact.
+    /// What an answer must include to be exact. `session` (default): every item that any
+    /// coordinator acknowledged before, and nothing less than this coordinator's earlier answers.
+    /// `strong`: the same, confirmed by a majority of the counters, or else 503. `eventual`: no
+    /// requirement; the answer is what is known immediately, and is never exact.
     CONSISTENCY = Param::new("consistency", || choice(["session", "strong", "eventual"]));
     /// Maximum time to wait for an exact answer, in milliseconds; 5,000 by default. After that, the
     /// answer is what is known, with `exact` false; a `strong` read fails with 503.
@@ -275,7 +278,7 @@ lists! {
         LIST_FROM, LIST_TO, LIST_TZ, METERS, LIST_WHERE, ORDER, LIST_LIMIT, CURSOR,
         AFTER, CONSISTENCY, TIMEOUT_MS,
     ];
-    ByIdParams = [TENANT, IDS, AFTER, CONSISTENCY, TIMEOUT_MS];
+    ByIdParams = [TENANT, IDS, LOOKUP_METERS, AFTER, CONSISTENCY, TIMEOUT_MS];
 
     EraseParams = [DRY_RUN];
     ExpireParams = [BEFORE, EXPIRE_TZ, EXPIRE_DRY_RUN, FORCE];

@@ -15,7 +15,7 @@ use crate::identity::generation::QueueContent;
 use crate::identity::generation_queue;
 use crate::identity::sealing::{self, Sealing};
 use crate::peers::announcement;
-use headcount_model::{CounterName, KeptGeneration};
+use headcount_replication::{BatchId, CounterName, KeptGeneration};
 
 /// The `lost` marker is looked up only once per this many checks, because RabbitMQ logs an error
 /// for each lookup of an absent marker.
@@ -63,14 +63,14 @@ impl ConsumerSession {
         Ok(is_decided.then_some(here))
     }
 
-    /// Gathers the inputs of the startup protocol. `kept` is the store's generation, and `here` is
-    /// the result of [`Self::find_cluster`].
+    /// Gathers the inputs of the startup protocol, and the counter's sentinels. `kept` is the
+    /// store's generation, and `here` is the result of [`Self::find_cluster`].
     pub(super) async fn inspect(
         &self,
         broker: &mut Broker,
         kept: Option<KeptGeneration>,
         here: ProbeResult,
-    ) -> Result<Facts, BrokerError> {
+    ) -> Result<(Facts, Vec<BatchId>), BrokerError> {
         let name = &self.name;
         let founded = broker.has(&Marker::Founded).await?;
         if founded && here == ProbeResult::Nothing && self.options.urls.len() >= 2 {
@@ -79,17 +79,17 @@ impl ConsumerSession {
                  checking again",
             ));
         }
-        let generation = if founded {
+        let (generation, sentinels) = if founded {
             generation_queue::inspect(broker, name, kept).await?
         } else {
-            QueueContent::default()
+            (QueueContent::default(), Vec::new())
         };
         // Read `founding` before `started`. A counter declares `started` before it deletes
         // `founding`, so in this order even a lagging broker node shows at least one of them.
         let founding = broker.has(&Marker::Founding(name.clone())).await?;
         // Finding the store's own generation also proves that the counter has used this broker.
         let started = generation.own || broker.has(&Marker::Started(name.clone())).await?;
-        Ok(Facts {
+        let facts = Facts {
             founded,
             founding,
             started,
@@ -103,7 +103,8 @@ impl ConsumerSession {
             unnamed: self.is_unnamed(),
             generation,
             sealed_with_other_secret: sealing::inspect(broker).await? == Sealing::OtherSecret,
-        })
+        };
+        Ok((facts, sentinels))
     }
 
     /// Whether the queues still have their consumer, no coordinator omits this counter, and, in one
@@ -156,14 +157,8 @@ impl ConsumerSession {
     }
 }
 
-/// Whether the broker reports a consumer for every queue. If it does not, that is no proof of a
+/// Whether the broker reports a consumer for the queue. If it does not, that is no proof of a
 /// loss: the next run of the startup protocol detects losses.
 async fn is_consumed(broker: &mut Broker, name: &CounterName) -> Result<bool, BrokerError> {
-    for partition in broker.options.partitioning.all() {
-        let queue = broker.names.queue(partition, name);
-        if broker.consumers(&queue).await? == 0 {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+    Ok(broker.consumers(&broker.names.queue(name)).await? > 0)
 }

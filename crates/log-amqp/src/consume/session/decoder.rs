@@ -11,7 +11,7 @@ use std::thread;
 use tokio::sync::{mpsc, oneshot};
 
 use headcount_log::wire::{self, BatchDecodeError};
-use headcount_model::{Batch, Partition};
+use headcount_replication::Batch;
 
 /// Deliveries up to this size are decoded inline. With the default prefetch they total 2 MiB at
 /// most.
@@ -26,16 +26,12 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    pub(super) async fn decode(
-        &self,
-        partition: Partition,
-        bytes: Vec<u8>,
-    ) -> Result<Batch, BatchDecodeError> {
+    pub(super) async fn decode(&self, bytes: Vec<u8>) -> Result<Batch, BatchDecodeError> {
         if bytes.len() <= IN_PLACE_BYTES_MAX {
-            return wire::decode_of(partition, &bytes);
+            return wire::decode(&bytes);
         }
         let (done, decoded) = oneshot::channel();
-        let decode = move || wire::decode_of(partition, &bytes);
+        let decode = move || wire::decode(&bytes);
         let job: Job = Box::new(move || drop(done.send(catch_unwind(decode))));
         // If the thread could not be spawned, decode inline, which only costs memory.
         if let Err(refused) = self.jobs.get_or_init(start_thread).send(job).await {

@@ -24,15 +24,15 @@ use self::stream::{DeliveryStream, StreamItem, discarding};
 use super::flow::{Closed, Flow, Outbox, SessionItem, requeue_requested, wait_until_resumed};
 use super::peer_wait;
 use super::renewal::{self, Renewals};
-use super::startup::{Decision, decide};
+use super::startup::{Decision, Peers, decide};
 use crate::broker::{Broker, BrokerError, Dialer, FailureLog, Marker, Missing, Names, ReadWindow};
 use crate::identity::bootstrap::{self, Creation};
 use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
-use crate::identity::layout;
+use crate::identity::{layout, sentinels};
 use crate::options::AmqpOptions;
-use crate::peers::Nodes;
+use crate::peers::{Nodes, Role};
 use headcount_log::{Delivered, DeliveryError, StoreStatus};
-use headcount_model::{CounterName, KeptGeneration};
+use headcount_replication::{Batch, BatchId, CounterName, KeptGeneration};
 
 /// The longest wait for the last acknowledgements at shutdown.
 const LAST_ACKS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -167,7 +167,7 @@ pub(super) async fn run(
         }
         // The next connection may reach a different broker.
         session.status.send_modify(|status| status.started = None);
-        discarding(&mut consuming, dialer.hang_up(link)).await;
+        discarding(&mut consuming, link.close()).await;
     }
 }
 
@@ -269,7 +269,7 @@ impl ConsumerSession {
                 dialer.clear_error();
                 self.status.send_modify(|status| status.consuming = true);
                 let end = tokio::select! {
-                    end = self.forward(stream, &names) => end,
+                    end = self.forward(stream, &names, since) => end,
                     end = self.keep_checking(broker) => end,
                     () = renewals.run() => End::Lost,
                     () = isolated => End::Lost,
@@ -294,7 +294,7 @@ impl ConsumerSession {
         loop {
             check_layout(broker).await?;
             let store_status = self.status_to_decide();
-            let facts = self.inspect(broker, store_status.generation, here).await?;
+            let (facts, sentinels) = self.inspect(broker, store_status.generation, here).await?;
             self.note_started(facts.started);
             if !has_arrived && self.arrive(broker, facts).await? {
                 has_arrived = true;
@@ -309,8 +309,7 @@ impl ConsumerSession {
                     continue;
                 }
                 Decision::Listen => {
-                    peers =
-                        Some(peer_wait::listen(&self.options, &self.name, &mut self.nodes).await);
+                    peers = Some(self.listen_to_founders().await);
                     // The announcements may be newer than the facts: read the facts again.
                     continue;
                 }
@@ -337,6 +336,7 @@ impl ConsumerSession {
             // the generation would indicate a replaced broker.
             self.commit_generation(kept.filter(|kept| kept.is_placed))
                 .await?;
+            self.commit_sentinels(&sentinels).await?;
             // Without a generation, a broker node that lost its messages cannot be distinguished
             // from a healthy one.
             if self.first || facts.generation.last.is_none() {
@@ -364,7 +364,9 @@ impl ConsumerSession {
             broker.mark(&Marker::Replaced).await?;
         }
         self.outbox
-            .commit_event(Delivered::PossibleLoss { why })
+            .commit_event(Delivered::PossibleLoss {
+                why: why.as_str().into(),
+            })
             .await?;
         (self.cancelled, self.vanished, self.has_reported_history) = (false, false, true);
         Ok(())
@@ -390,11 +392,12 @@ impl ConsumerSession {
         }
     }
 
-    /// Decodes deliveries and forwards them to the counter until the session ends.
-    async fn forward(&self, stream: &mut DeliveryStream, names: &Names) -> End {
+    /// Decodes deliveries and forwards them to the counter until the session ends. Consuming began
+    /// at `since`.
+    async fn forward(&self, stream: &mut DeliveryStream, names: &Names, since: Instant) -> End {
         loop {
-            let (partition, delivery) = match stream.next().await {
-                Some(StreamItem::Delivery(partition, delivery)) => (partition, delivery),
+            let delivery = match stream.next().await {
+                Some(StreamItem::Delivery(delivery)) => delivery,
                 Some(StreamItem::Cancelled) | None => return End::Cancelled,
                 Some(StreamItem::Error(error)) => {
                     tracing::debug!(%error, "consumer ended with an error");
@@ -405,15 +408,18 @@ impl ConsumerSession {
             let Ok(reserved) = self.outbox.reserve(bytes).await else {
                 return End::Dropped;
             };
-            let batch = match self.decoder.decode(partition, delivery.data).await {
+            let batch = match self.decoder.decode(delivery.data).await {
                 Ok(batch) => Arc::new(batch),
                 Err(error) => {
                     return End::Failed(DeliveryError::Undecodable {
-                        queue: names.queue(partition, &self.name),
+                        queue: names.queue(&self.name),
                         detail: error.to_string(),
                     });
                 }
             };
+            if batch.is_barrier() && since.elapsed() < self.announcing_time() {
+                self.wait_for_announcements(since).await;
+            }
             let item = SessionItem::Batch {
                 batch,
                 bytes,
@@ -424,6 +430,44 @@ impl ConsumerSession {
                 return End::Dropped;
             }
         }
+    }
+
+    /// How long it takes until every coordinator has been heard again.
+    fn announcing_time(&self) -> Duration {
+        self.options.presence_interval * 3 / 2
+    }
+
+    /// Waits until every coordinator has announced the batches that it confirmed before `since`.
+    /// The queue may have been purged while nobody consumed it, and only those announcements keep
+    /// another coordinator from trusting what this counter holds behind a barrier.
+    async fn wait_for_announcements(&self, since: Instant) {
+        // By then, the coordinators have greeted a counter that has just started.
+        tokio::time::sleep_until(since + self.options.presence_interval / 4).await;
+        let nodes = Arc::clone(&self.nodes.borrow());
+        let roles = nodes.values().map(|node| node.announcement.role);
+        // A lone coordinator knows its own batches.
+        if roles.filter(|role| *role == Role::Coordinator).count() != 1 {
+            tokio::time::sleep_until(since + self.announcing_time()).await;
+        }
+    }
+
+    /// Has the store commit the first open sentinel of each epoch, ahead of the queue. The batches
+    /// before it are then a hole until they arrive. A queue loses its oldest batches first.
+    async fn commit_sentinels(&self, sentinels: &[BatchId]) -> Result<(), Closed> {
+        let expected = &self.options.expected;
+        for [first, last] in sentinels::open(sentinels, expected) {
+            expected.note(last.epoch, last.sequence - 1);
+            tracing::debug!(counter = %self.name, ?first, "sentinel found");
+            let batches = vec![Arc::new(Batch::sentinel(first))];
+            self.outbox
+                .commit_event(Delivered::Batches(batches))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn listen_to_founders(&mut self) -> Peers {
+        peer_wait::listen_to_founders(&self.options, &self.name, &mut self.nodes).await
     }
 
     /// Sends the generation, if any, to the store and waits for the commit.
@@ -456,7 +500,7 @@ impl ConsumerSession {
             broker.unmark(&lost).await?;
         }
         if !may_create {
-            broker.bind_queues(&self.name).await?;
+            broker.bind_queue(&self.name).await?;
         } else if !bootstrap::create(broker, &self.name, Creation::Items).await? {
             return Ok(None);
         }

@@ -22,10 +22,8 @@ use crate::peers::ServiceClaim;
 use crate::peers::service::{
     Relation, claims, has_complete, has_complete_peer, has_heard_cluster, other_backups, relate,
 };
-use headcount_log::{Delivered, StoreStatus, wire};
-use headcount_model::{
-    Epoch, Mark, NOT_RESTORED, Partition, RESTORED_EPOCH, Restored, history_mark,
-};
+use headcount_log::{Delivered, LossEvidence, StoreStatus, wire};
+use headcount_replication::{Epoch, Mark, RESTORED_EPOCH, Restored, history_mark};
 
 /// Timeout for hearing from the other nodes. A broker with an alarm delivers no announcements.
 const LISTEN_MAX: Duration = Duration::from_secs(45);
@@ -84,7 +82,7 @@ impl ConsumerSession {
             None if status.adopted && !facts.started && facts.founding && !facts.replaced => {
                 // This empty store waits for another store's history. Reporting a possible loss
                 // makes the reason visible, and does an empty store no harm.
-                let why = NOT_RESTORED.to_owned();
+                let why = LossEvidence::NotRestored;
                 self.outbox
                     .commit_event(Delivered::PossibleLoss { why })
                     .await?;
@@ -271,7 +269,7 @@ async fn require(
     let mut dialer = Dialer::new(Arc::clone(&broker.options), "restored history");
     let dialed = dialer.dial_once_at(broker.address).await;
     let link = dialed.map_err(|(_, error)| error)?;
-    let exchanges = Vec::from_iter(all.iter().map(|names| names.items(Partition(0))));
+    let exchanges = Vec::from_iter(all.iter().map(|names| names.items()));
     let bytes = wire::encode(&history_mark(epoch, Mark::Required));
     let published = publish_to_exchanges(&link.connection, &exchanges, &bytes).await;
     link.close().await;

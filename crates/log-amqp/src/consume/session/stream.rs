@@ -1,49 +1,43 @@
-//! The deliveries of all queues of a counter, as the broker sends them.
+//! The deliveries of a counter's queue, as the broker sends them.
 //!
 //! Invariant: the socket is read only as fast as deliveries are consumed, so a backlog stays on the
 //! broker. Replies on the same connection queue up behind the deliveries.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures_util::StreamExt;
-use futures_util::stream::{BoxStream, SelectAll, select_all};
+use futures_util::stream::BoxStream;
 use lapin::message::Delivery;
 
 use crate::broker::{Broker, BrokerError, ReadWindow};
-use headcount_model::{CounterName, Partition};
+use headcount_replication::CounterName;
 
 /// An entry of a [`DeliveryStream`].
 pub(super) enum StreamItem {
-    Delivery(Partition, Box<Delivery>),
+    Delivery(Box<Delivery>),
     Error(lapin::Error),
     /// The stream ended without an error.
     Cancelled,
 }
 
-/// Merges the consumers of a counter's queues. Each yields `Cancelled` after its last delivery.
+/// The consumer of a counter's queue. It yields `Cancelled` after its last delivery.
 pub(super) struct DeliveryStream {
-    items: SelectAll<BoxStream<'static, StreamItem>>,
+    items: BoxStream<'static, StreamItem>,
     window: Arc<ReadWindow>,
 }
 
 impl DeliveryStream {
-    /// Starts to consume all queues of counter `name`.
+    /// Starts to consume the queue of counter `name`.
     pub(super) async fn open(broker: &Broker, name: &CounterName) -> Result<Self, BrokerError> {
-        let mut streams = Vec::new();
-        for partition in broker.options.partitioning.all() {
-            let queue = broker.names.queue(partition, name);
-            let (_, consumer) = broker.consume_items(&queue, name).await?;
-            let deliveries = consumer.map(move |delivery| match delivery {
-                Ok(delivery) => StreamItem::Delivery(partition, Box::new(delivery)),
-                Err(error) => StreamItem::Error(error),
-            });
-            let end = futures_util::stream::once(async { StreamItem::Cancelled });
-            streams.push(deliveries.chain(end).boxed());
-        }
+        let (_, consumer) = broker.consume_items(name).await?;
+        let deliveries = consumer.map(|delivery| match delivery {
+            Ok(delivery) => StreamItem::Delivery(Box::new(delivery)),
+            Err(error) => StreamItem::Error(error),
+        });
+        let end = futures_util::stream::once(async { StreamItem::Cancelled });
         broker.window.renew();
         Ok(Self {
-            items: select_all(streams),
+            items: deliveries.chain(end).fuse().boxed(),
             window: Arc::clone(&broker.window),
         })
     }
@@ -62,7 +56,7 @@ impl DeliveryStream {
 
     /// Reads and drops deliveries, so that replies and heartbeats get through. The deliveries stay
     /// unacknowledged, and are requeued when the connection closes.
-    pub(super) async fn discard(&mut self) -> Infallible {
+    pub(super) async fn discard(&mut self) -> ! {
         while self.next().await.is_some() {}
         self.window.lift();
         std::future::pending().await

@@ -7,9 +7,9 @@
 
 use crate::identity::generation::QueueContent;
 use crate::identity::sealing::SEALED_WITH_OTHER_SECRET;
-use crate::peers::{HeardNode, Nodes, Role};
+use crate::peers::{Announcement, HeardNode, Nodes, Role};
 use headcount_log::StoreStatus;
-use headcount_model::{CounterName, Generation};
+use headcount_replication::{CounterName, Generation};
 
 /// What the broker stores about one counter, and what happened to its consumer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -46,6 +46,8 @@ pub(super) struct Peers {
     pub older_than_broker: Option<String>,
     /// A counter that has not checked its `started` marker yet.
     pub unsure: Option<String>,
+    /// A named counter that was never heard, and so may hold items that predate this broker.
+    pub unheard: Option<String>,
 }
 
 /// What to do next.
@@ -230,6 +232,7 @@ fn decide_first_start(
             "counter {name} is empty, and counter {other} holds items that did not come through \
              this broker"
         )),
+        None if peers.unheard.is_some() => Decision::Listen,
         None => Decision::Begin,
     }
 }
@@ -288,6 +291,35 @@ pub(super) fn judge_peers(
         slot.get_or_insert_with(|| announcement.name.clone());
     }
     peers
+}
+
+/// A counter that a coordinator names, and that has never said whether it holds items. A complete
+/// peer has heard all of them, or has declared `replaced`.
+pub(super) fn unheard(name: &CounterName, nodes: &Nodes) -> Option<String> {
+    let all = || nodes.values().map(|node| &*node.announcement);
+    let has_spoken = |node: &&Announcement| node.role == Role::Counter && node.started.is_some();
+    if all()
+        .filter(has_spoken)
+        .any(|node| node.complete && node.started == Some(true))
+    {
+        return None;
+    }
+    // The settings of a coordinator that has stopped may have been corrected since.
+    let coordinators = nodes
+        .values()
+        .filter(|node| node.announcement.role == Role::Coordinator);
+    let Some(latest) = coordinators.max_by_key(|node| node.seen_at) else {
+        return Some("a coordinator".to_owned());
+    };
+    let is_heard = |other: &&String| {
+        *other == name.as_str() || all().filter(has_spoken).any(|node| node.name == **other)
+    };
+    latest
+        .announcement
+        .named
+        .iter()
+        .find(|other| !is_heard(other))
+        .cloned()
 }
 
 #[cfg(test)]

@@ -339,9 +339,45 @@ fn only_fresh_counters_other_than_oneself_are_peers() {
     let expected = Peers {
         older_than_broker: Some("c5".to_owned()),
         unsure: Some("c6".to_owned()),
+        unheard: None,
     };
     assert_eq!(judge_peers(&name(), &nodes, |_| true), expected);
     assert_eq!(judge_peers(&name(), &nodes, |_| false), Peers::default());
+}
+
+#[test]
+fn a_founder_hears_a_coordinator_and_then_all_its_counters() {
+    let mut nodes = Nodes::default();
+    let mut after = |announcement: Announcement| {
+        let node = announcement.name.clone();
+        let (announcement, seen_at) = (announcement.into(), Instant::now());
+        nodes.insert(
+            node,
+            HeardNode {
+                announcement,
+                seen_at,
+            },
+        );
+        unheard(&name(), &nodes)
+    };
+    let counter = |name: &str, started, complete| Announcement {
+        role: Role::Counter,
+        name: name.to_owned(),
+        started,
+        complete,
+        ..Announcement::default()
+    };
+    let coordinator = Announcement {
+        role: Role::Coordinator,
+        named: ["c1", "c2", "c3"].map(str::to_owned).into(),
+        ..Announcement::default()
+    };
+    assert_eq!(after(counter("c2", None, false)).unwrap(), "a coordinator");
+    assert_eq!(after(coordinator).unwrap(), "c2");
+    assert_eq!(after(counter("c2", Some(false), false)).unwrap(), "c3");
+    assert_eq!(after(counter("c2", Some(true), true)), None);
+    assert_eq!(after(counter("c2", Some(false), false)).unwrap(), "c3");
+    assert_eq!(after(counter("c3", Some(false), false)), None);
 }
 
 /// The counter was away while a coordinator that does not name it published.
@@ -364,7 +400,7 @@ fn a_whole_store_unlisted_by_a_coordinator_learns_of_possible_gaps() {
 /// Every relation between a store and its generation queue.
 mod generation {
     use super::super::*;
-    use headcount_model::{Generation, KeptGeneration};
+    use headcount_replication::{Generation, KeptGeneration};
 
     const NONE: StoreStatus = StoreStatus {
         holds_position: true,
@@ -612,6 +648,7 @@ mod generation {
             Peers {
                 older_than_broker: bit(number, 0).then(|| "c2".to_owned()),
                 unsure: bit(number, 1).then(|| "c4".to_owned()),
+                unheard: None,
             }
         }
         (0..3 << 13).flat_map(move |number: u32| {

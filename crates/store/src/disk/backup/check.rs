@@ -17,7 +17,7 @@ use crate::disk::run::{Run, kinds};
 use crate::disk::{DiskOptions, DiskReader};
 use crate::fs::vfs::Files;
 use crate::verify::{TenantTally, recount};
-use headcount_model::{ErasedTenants, GroupKind, Partitioning};
+use headcount_model::{ErasedTenants, GroupKind};
 
 /// Whether another copy of the file would help. A flipped bit can look like a later version.
 pub(super) fn is_damage(error: &StoreError) -> bool {
@@ -46,7 +46,8 @@ fn reader(
     options: DiskOptions,
 ) -> Result<DiskReader, StoreError> {
     let (files, hold) = (Arc::clone(files), Weak::new());
-    let shared = Shared::new(files, hold, options, recovered, Background::Threads)?;
+    let mut shared = Shared::new(files, hold, options, recovered, Background::Threads)?;
+    shared.is_read_only = true;
     Ok(DiskReader {
         shared: Arc::new(shared),
     })
@@ -100,7 +101,7 @@ pub(super) fn check(
 /// Counts the tenants with items. The checkpoint has only an estimate.
 fn count_tenants(runs: &[Arc<Run>], erased: &ErasedTenants) -> Result<u64, StoreError> {
     let precedes_ids = |name: &str| GroupKind::try_of(name) < Some(GroupKind::ReadingIds);
-    let pass = || TenantsIter::new(Vec::new(), runs, Partitioning::SINGLE, precedes_ids);
+    let pass = || TenantsIter::new(Vec::new(), runs, precedes_ids);
     let (mut groups, mut second_pass) = (pass()?, pass()?);
     let mut tally = TenantTally::new(std::iter::from_fn(|| second_pass.next().transpose()));
     let mut tenants = 0;

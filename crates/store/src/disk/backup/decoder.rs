@@ -236,7 +236,6 @@ impl BackupCheck {
     }
 
     /// The backup's metadata, once its index has arrived.
-    #[must_use]
     pub fn label(&self) -> Option<BackupLabel> {
         self.decoder.index.as_ref().map(Index::label)
     }

@@ -65,7 +65,6 @@ impl BackupDir {
     }
 
     /// Sets the origin of the backup that is received.
-    #[must_use]
     pub fn with_origin(self, origin: Option<OriginFile>) -> Self {
         Self { origin, ..self }
     }
@@ -94,18 +93,6 @@ impl BackupDir {
         Ok(Some(index.label().with_origin(origin)))
     }
 
-    /// Whether erasures explain that the backup in `newer` has fewer keys than the backup in
-    /// `older`: the newer store has deletions, and has applied every batch of the older.
-    ///
-    /// # Errors
-    /// A file can't be read.
-    pub fn has_shrunk_from(newer: &Path, older: &Path) -> Result<bool, BackupError> {
-        let has_shrunk = compare(newer, older, |newer, older| {
-            Ok(newer.index.manifest.has_deletions && newer.contains(older)? == Some(true))
-        });
-        Ok(has_shrunk?.unwrap_or(false))
-    }
-
     /// Checks that the backup in `newer` may replace another store's backup in `older`.
     ///
     /// # Errors
@@ -132,14 +119,7 @@ impl BackupDir {
         read_or_mark(
             &**files,
             BackupFile::Checkpoint(manifest.checkpoint),
-            || {
-                checkpoint::read(
-                    &**files,
-                    manifest.checkpoint,
-                    manifest.commit,
-                    manifest.partitioning,
-                )
-            },
+            || checkpoint::read(&**files, manifest.checkpoint, manifest.commit),
         )?;
         for entry in &manifest.runs {
             has.extend(read_or_mark(

@@ -78,8 +78,7 @@ impl Index {
             manifest.first_segment,
             manifest.next_number,
         ];
-        manifest.partitioning == self.identity.partitioning
-            && numbers.max() < Some(manifest.next_number)
+        numbers.max() < Some(manifest.next_number)
             && counters.iter().all(|number| *number < NUMBER_MAX)
     }
 

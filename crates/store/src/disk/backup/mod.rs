@@ -123,14 +123,13 @@ pub struct BackupLabel {
     /// The number of keys of all kinds, not recounted. The index does not say how many are items.
     pub keys: u64,
     /// The origin of a store that is restored from it. Backups of earlier releases have none.
-    pub origin: Option<headcount_model::Origin>,
+    pub origin: Option<headcount_replication::Origin>,
     /// Whether the service had API keys. Backups of releases up to 0.10 do not record that.
     pub needs_keys: bool,
 }
 
 impl BackupLabel {
     /// Adds what the backup's origin records, if the backup has one.
-    #[must_use]
     pub fn with_origin(self, file: Option<crate::origin::OriginFile>) -> Self {
         Self {
             needs_keys: file.as_ref().is_some_and(|file| file.needs_keys),

@@ -16,7 +16,7 @@ use crate::disk::DiskOptions;
 use crate::disk::engine::migrations::numbered_tenants;
 use crate::disk::files::journal::Journal;
 use crate::disk::files::manifest::{self, Manifest};
-use headcount_model::{Origin, Partitioning};
+use headcount_replication::Origin;
 
 /// A new data directory that receives a backup. It belongs to `headcount serve`, until a counter
 /// adopts it.
@@ -63,16 +63,7 @@ impl RestoredDir {
     pub fn finish(self, options: DiskOptions) -> Result<BackupSummary, BackupError> {
         let (index, _) = self.decoder.finish()?;
         let files = Arc::clone(&self.sink.files);
-        let (manifest, path) = (&index.manifest, files.dir_path());
-        if manifest.partitioning != self.dir.identity().partitioning {
-            return Err(BackupError::Store(StoreError::Foreign {
-                path: path.to_owned(),
-                detail: format!(
-                    "the backup has {} partitions; this release supports one",
-                    manifest.partitioning.count()
-                ),
-            }));
-        }
+        let manifest = &index.manifest;
         let check_all = |index: &Index| {
             let all = index.files().collect();
             check(&files, index, options, &all, self.sink.received_bytes)
@@ -99,7 +90,6 @@ pub(super) fn create_dir(path: &Path, now_ms: u64) -> Result<DataDir, StoreError
         cluster: None,
         counter: LOCAL_COUNTER.to_owned(),
         adopt: false,
-        partitioning: Partitioning::SINGLE,
         now_ms,
     };
     let mut dir = DataDir::create(path, &owner)?;

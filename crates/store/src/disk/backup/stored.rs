@@ -27,7 +27,6 @@ pub struct StoredBackup {
 
 impl StoredBackup {
     /// Whether `path` looks like the backup of one store.
-    #[must_use]
     pub fn is_at(path: &Path) -> bool {
         path.join(index::NAME).is_file()
             || path.is_file() && Archive::open(path).is_ok_and(|archive| archive.is_some())
@@ -73,7 +72,6 @@ impl StoredBackup {
     }
 
     /// The metadata, without the origin if that is damaged.
-    #[must_use]
     pub fn label(&self) -> BackupLabel {
         match origin::read(&*self.files) {
             Ok(file) => self.index.label().with_origin(file),
@@ -86,7 +84,6 @@ impl StoredBackup {
     }
 
     /// Examines all files, like [`examine`](crate::disk::examine).
-    #[must_use]
     pub fn examine(&self, options: &DiskOptions) -> Examination {
         let files = &self.files;
         let mut found = examine_manifest(files, &self.index.manifest, options.filters_bytes_max());

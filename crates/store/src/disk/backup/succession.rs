@@ -15,7 +15,8 @@ use crate::disk::chunk::record::Record;
 use crate::fs::vfs::Files;
 use crate::state::checkpoint;
 use crate::{AllItems, Snapshot, StoreError, StoreReader};
-use headcount_model::{GroupName, ItemHash, Position, TenantName};
+use headcount_model::{GroupName, ItemHash, TenantName};
+use headcount_replication::Position;
 
 /// A whole backup, and the directory of its files.
 #[derive(Clone, Copy)]
@@ -98,7 +99,7 @@ impl Backup<'_> {
         }
         let read = || {
             let (number, commit) = (manifest.checkpoint, manifest.commit);
-            let state = checkpoint::read(&**self.files, number, commit, manifest.partitioning)?;
+            let state = checkpoint::read(&**self.files, number, commit)?;
             let mut position = state.position;
             if manifest.epochs != 0 {
                 position.open_cold(&**self.files, manifest.epochs)?;

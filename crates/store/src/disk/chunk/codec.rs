@@ -7,12 +7,13 @@
 //!
 //! | part | content |
 //! |---|---|
-//! | head | a byte 0, with which no [legacy] chunk begins; the number of rows |
+//! | head | a byte 0, with which no legacy chunk begins; the number of rows |
 //! | shapes | their number, their texts, and for each row an index of them |
 //! | times | a unit (1 or 1,000 ms), then each row's time in that unit. Lines and summaries |
-//! | | have the first time, then each row's difference from the previous time |
+//! | | have the first time, then each row's difference from the previous time, unless a 0 |
+//! | | precedes the unit, as it does if tenants share the chunk and its times do not ascend |
 //! | revisions | for each row |
-//! | counts | for each row, zigzag-encoded |
+//! | counts | for each row, zigzag-encoded. A line that is a first version has 0, and counts 1 |
 //! | amounts | their length in bytes, then the [packed amounts](super::amounts) of each row |
 //! | dimensions | a [column](super::dimensions) for each name: its length in bytes, the number of |
 //! | | its texts, the texts, and an index of them for each row that has the dimension. |
@@ -22,10 +23,13 @@
 //!
 //! Summaries have neither ids nor hashes.
 
+use std::iter::repeat_n;
+use std::ops::Range;
+
 use super::dimensions::{Column, SplitChunk};
 use super::numbers::{self, Short, length, put_bytes};
 use super::texts::{TextEncoder, Texts};
-use super::{Chunk, Kind, Slot, legacy, meters_of, names_of, rows, wide};
+use super::{Chunk, Kind, Slot, meters_of, names_of, wide};
 use crate::util::bytes::{Cursor, put_varint};
 use headcount_model::{DIMENSION_BYTES_MAX, DIMENSIONS_MAX, VERSION_BYTES_MAX};
 
@@ -33,6 +37,10 @@ const MARKER: u8 = 0;
 /// A row takes at least one byte, except in summaries without sums. A chunk has fewer such rows.
 const EMPTY_ROWS_MAX: usize = 1 << 10;
 const SECOND_MS: u64 = 1_000;
+/// The stored count of a line that is a first version. No other line has it.
+const FIRST_VERSION: i64 = 0;
+/// Precedes the unit if lines have their times instead of differences.
+const UNSORTED: u64 = 0;
 
 /// Decodes stored chunks into the form that a reader needs.
 pub(crate) trait Decoder {
@@ -43,6 +51,19 @@ pub(crate) trait Decoder {
 
     /// Converts a chunk that is decoded already.
     fn convert(&self, chunk: Chunk, kind: Kind) -> Self::Output;
+}
+
+/// A decoded chunk from which a reader can copy one tenant's rows.
+pub(crate) trait Part {
+    fn part(&self, rows: Range<usize>) -> Self;
+}
+
+impl Part for Chunk {
+    fn part(&self, rows: Range<usize>) -> Self {
+        let mut part = Self::default();
+        rows.for_each(|at| part.push(&self.row(at)));
+        part
+    }
 }
 
 /// Which columns of whole rows to decode. Each variant includes the previous ones.
@@ -56,35 +77,28 @@ pub(crate) enum Columns {
     Hashes,
 }
 
-impl Decoder for Columns {
-    type Output = Chunk;
-
-    fn decode(&self, bytes: &[u8], kind: Kind) -> Option<Chunk> {
-        let with_ids = kind != Kind::Summary && *self >= Self::Ids;
-        let mut chunk = if is_legacy(bytes) {
-            legacy::decode(bytes, kind, with_ids)?
-        } else {
-            rows::decode(bytes, kind, with_ids)?
-        };
-        if *self == Self::Hashes {
-            chunk.hash_ids();
-        }
-        Some(chunk)
-    }
-
-    fn convert(&self, chunk: Chunk, _: Kind) -> Chunk {
-        chunk
-    }
-}
-
 pub(super) fn is_legacy(bytes: &[u8]) -> bool {
     bytes.first() != Some(&MARKER)
+}
+
+/// The number of rows of an encoded chunk; `None` if it is a legacy chunk or malformed.
+pub(super) fn rows_in(bytes: &[u8]) -> Option<usize> {
+    length(&mut Cursor::new(bytes.strip_prefix(&[MARKER])?))
+}
+
+/// The coarsest unit in which all these times are whole numbers, in milliseconds.
+pub(super) fn unit_of(mut times_ms: impl Iterator<Item = u64>) -> u64 {
+    if times_ms.all(|time_ms| time_ms % SECOND_MS == 0) {
+        SECOND_MS
+    } else {
+        1
+    }
 }
 
 /// Encodes chunks, and keeps its buffers between them.
 #[derive(Default)]
 pub(crate) struct Encoder {
-    texts: TextEncoder,
+    pub(super) texts: TextEncoder,
     numbers: Vec<u64>,
     column: Vec<u8>,
 }
@@ -100,8 +114,15 @@ impl Encoder {
         self.put_numbers(out, slots.iter().map(|slot| slot.shape.into()));
         self.put_times(out, slots, kind);
         self.put_numbers(out, slots.iter().map(|slot| slot.revision));
-        let zigzag = |slot: &Slot| (slot.count << 1 ^ slot.count >> 63).cast_unsigned();
-        self.put_numbers(out, slots.iter().map(zigzag));
+        let count = |slot: &Slot| {
+            if slot.is_first && kind == Kind::Line {
+                FIRST_VERSION
+            } else {
+                slot.count
+            }
+        };
+        let zigzag = |count: i64| (count << 1 ^ count >> 63).cast_unsigned();
+        self.put_numbers(out, slots.iter().map(count).map(zigzag));
         put_varint(out, chunk.amounts.len() as u64);
         for slot in slots {
             out.extend_from_slice(&chunk.amounts[wide(&slot.amounts)]);
@@ -118,14 +139,14 @@ impl Encoder {
         }
     }
 
-    fn put_numbers(&mut self, out: &mut Vec<u8>, column: impl Iterator<Item = u64>) {
+    pub(super) fn put_numbers(&mut self, out: &mut Vec<u8>, column: impl Iterator<Item = u64>) {
         self.numbers.clear();
         self.numbers.extend(column);
         numbers::put(out, &self.numbers);
     }
 
     fn put_times(&mut self, out: &mut Vec<u8>, slots: &[Slot], kind: Kind) {
-        let in_seconds = slots.iter().all(|slot| slot.time_ms % SECOND_MS == 0);
+        let in_seconds = unit_of(slots.iter().map(|slot| slot.time_ms)) == SECOND_MS;
         let time = |slot: &Slot| {
             if in_seconds {
                 slot.time_ms / SECOND_MS
@@ -133,8 +154,12 @@ impl Encoder {
                 slot.time_ms
             }
         };
+        let is_unsorted = kind != Kind::Record && !slots.is_sorted_by_key(|slot| slot.time_ms);
+        if is_unsorted {
+            put_varint(out, UNSORTED);
+        }
         put_varint(out, if in_seconds { SECOND_MS } else { 1 });
-        if kind == Kind::Record {
+        if kind == Kind::Record || is_unsorted {
             return self.put_numbers(out, slots.iter().map(time));
         }
         let mut previous = slots.first().map_or(0, time);
@@ -167,6 +192,7 @@ pub(super) struct FixedColumns {
     pub(super) times_ms: Short<u64>,
     pub(super) revisions: Short<u64>,
     pub(super) counts: Short<i64>,
+    pub(super) are_first: Short<bool>,
 }
 
 impl FixedColumns {
@@ -181,13 +207,21 @@ impl FixedColumns {
                 .iter()
                 .all(|shape| names_of(shape).count() <= DIMENSIONS_MAX)
         };
-        Some(Self {
+        let mut fixed = Self {
             shapes: Texts::take(cursor, shapes, VERSION_BYTES_MAX).filter(are_valid)?,
             shape_of: numbers::take_below(cursor, rows, shapes)?,
             times_ms: take_times(cursor, rows, kind)?,
             revisions: numbers::take(cursor, rows)?,
             counts: numbers::take_as(cursor, rows, signed)?,
-        })
+            are_first: Short::from_iter(repeat_n(false, rows)),
+        };
+        if kind == Kind::Line {
+            for (count, is_first) in fixed.counts.iter_mut().zip(&mut fixed.are_first) {
+                *is_first = *count == FIRST_VERSION;
+                *count += i64::from(*is_first);
+            }
+        }
+        Some(fixed)
     }
 
     /// For each shape, the number of amounts in a row.
@@ -198,7 +232,10 @@ impl FixedColumns {
 }
 
 fn take_times(cursor: &mut Cursor<'_>, rows: usize, kind: Kind) -> Option<Short<u64>> {
-    let (unit, are_differences) = (cursor.varint()?, kind != Kind::Record);
+    let (unit, are_differences) = match cursor.varint()? {
+        UNSORTED => (cursor.varint()?, false),
+        unit => (unit, kind != Kind::Record),
+    };
     let mut last = if are_differences { cursor.varint()? } else { 0 };
     let mut times = numbers::take(cursor, rows)?;
     for time in &mut times {
@@ -297,9 +334,9 @@ mod tests {
             for hash in ('a'..='q').map(|id| ItemHash::of_id(&id.to_string())) {
                 let (mut found, mut expected) = (StoredRecord::default(), Record::default());
                 chunk.rows().filter(|row| row.hash == hash).for_each(|row| expected.add_row(&row));
-                found.add_chunk(Arc::clone(&intact), hash).expect("intact");
+                found.add_chunk(Arc::clone(&intact), None, hash).expect("intact");
                 prop_assert_eq!(found.clone().into_whole(), expected);
-                damaged.clone().and_then(|damaged| found.add_chunk(damaged, hash));
+                damaged.clone().and_then(|damaged| found.add_chunk(damaged, None, hash));
                 found.into_whole();
             }
         }
@@ -312,7 +349,8 @@ mod tests {
             let (mut chunk, mut buffer, mut bytes) = (Chunk::default(), Vec::new(), Vec::new());
             for (version, id, count) in &rows {
                 let row = ChunkRow::new(ItemHash::of_id(id), id, version, &mut buffer);
-                chunk.push(&ChunkRow { count: *count, ..row });
+                let (count, is_first) = (if *count < 0 { -1 } else { 1 }, *count == 0);
+                chunk.push(&ChunkRow { count, is_first, ..row });
             }
             Encoder::default().encode(&chunk.split(), Kind::Line, &mut bytes);
             let decoded = Columns::Hashes.decode(&bytes, Kind::Line).expect("decoded");
@@ -325,6 +363,9 @@ mod tests {
                 let wanted = Wanted { meter: "b", names: vec!["e", "f", "d"], filter, field };
                 let projected = wanted.decode(&bytes, Kind::Line).expect("decoded");
                 prop_assert_eq!(rows_of(&projected), rows_of(&wanted.project(&chunk, Kind::Line)));
+                let part = at.index(chunk.len())..chunk.len();
+                let of_part = wanted.project(&chunk.part(part.clone()), Kind::Line);
+                prop_assert_eq!(rows_of(&projected.part(part)), rows_of(&of_part));
                 let mut damaged = bytes.clone();
                 *at.get_mut(&mut damaged) = byte;
                 wanted.decode(&damaged, Kind::Line).as_ref().map(rows_of);

@@ -3,6 +3,8 @@
 //! Invariant: a column has one code for each row whose shape has the name, in row order. So the
 //! columns' total size does not depend on the number of different names.
 
+use std::iter::repeat_n;
+
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
@@ -11,7 +13,7 @@ use super::{Chunk, names_of, wide};
 use headcount_model::{DIMENSIONS_MAX, texts_in};
 
 /// For each shape, the columns of its dimensions.
-pub(super) type ColumnsOf = SmallVec<[SmallVec<[usize; DIMENSIONS_MAX]>; 1]>;
+pub(super) type ColumnsOf = SmallVec<SmallVec<usize, DIMENSIONS_MAX>, 1>;
 
 /// Which columns a chunk has. The shapes determine that, so it is not stored.
 pub(super) struct Schema<'s> {
@@ -34,8 +36,8 @@ impl<'s> Schema<'s> {
 
     /// The number of rows in each column, given the shape of each row.
     pub(super) fn lengths(&self, shape_of_rows: impl Iterator<Item = usize>) -> Short<usize> {
-        let mut rows = Short::from_elem(0, self.columns_of.len());
-        let mut lengths = Short::from_elem(0, self.names.len());
+        let mut rows = Short::from_iter(repeat_n(0, self.columns_of.len()));
+        let mut lengths = Short::from_iter(repeat_n(0, self.names.len()));
         shape_of_rows.for_each(|shape| rows[shape] += 1);
         for (columns, rows) in self.columns_of.iter().zip(rows) {
             columns.iter().for_each(|column| lengths[*column] += rows);

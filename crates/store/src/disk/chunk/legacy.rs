@@ -72,7 +72,7 @@ pub(super) fn decode(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<Chunk> 
         }
         match kind {
             Kind::Summary => chunk.push(&upgraded_summary(row, &mut buffer)),
-            Kind::Record | Kind::Line => chunk.push(&row),
+            Kind::Record | Kind::Line | Kind::Pointer => chunk.push(&row),
         }
         u32::try_from(chunk.texts.len()).ok()?;
     }
@@ -92,6 +92,7 @@ fn row_with(labels: &str) -> (ChunkRow<'_>, usize) {
         time_ms: 0,
         amounts: &[],
         count: 1,
+        is_first: false,
     };
     (row, names_in(meters).count())
 }

@@ -1,5 +1,6 @@
-//! A chunk: a few hundred rows of one tenant's readings. Memtables and runs both use chunks for
-//! records (versions by id), lines (signed entries by time) and summaries (sums of lines).
+//! A chunk: a few hundred rows of readings. Memtables and runs both use chunks for records
+//! (versions by id), lines (signed entries by time) and summaries (sums of lines). A chunk belongs
+//! to one tenant, unless small tenants share it in a run (`sharers`).
 //!
 //! Invariant: a row has one amount per meter and one text per dimension of its shape (the names of
 //! its meters and dimensions). A summary has several amounts per meter.
@@ -12,11 +13,14 @@ pub(crate) mod amounts;
 pub(crate) mod codec;
 mod dictionary;
 pub(crate) mod dimensions;
+pub(crate) mod entries;
 mod legacy;
 mod numbers;
+pub(crate) mod pointers;
 pub(crate) mod projection;
 pub(crate) mod record;
 pub(crate) mod rows;
+pub(crate) mod sharers;
 pub(crate) mod stored_record;
 pub(crate) mod summary;
 pub(crate) mod texts;
@@ -47,6 +51,8 @@ pub(crate) enum Kind {
     Line,
     /// [Sums of lines](summary), sorted by time.
     Summary,
+    /// [The times of first versions](pointers), sorted by hash. Only runs have them.
+    Pointer,
 }
 
 /// The sort key of a row. Records sort by hash alone, so their `time_ms` is 0.
@@ -131,6 +137,8 @@ pub(crate) struct ChunkRow<'c> {
     pub(crate) amounts: &'c [u8],
     /// 1, or -1 for a line that cancels another; in a summary, the sum of its lines' counts.
     pub(crate) count: i64,
+    /// Whether this line is the first version of its id, and so also a row of the id's record.
+    pub(crate) is_first: bool,
 }
 
 impl<'c> ChunkRow<'c> {
@@ -142,20 +150,19 @@ impl<'c> ChunkRow<'c> {
         version: &'c Version,
         buffer: &'c mut Vec<u8>,
     ) -> Self {
-        Self::of_text(hash, id, version.as_str(), buffer)
+        Self::of_parts(hash, id, version.parts(), buffer)
     }
 
-    /// Like `new`, for the text of a version.
+    /// Like `new`, for the parts of a version.
     #[inline]
-    pub(crate) fn of_text(
+    fn of_parts(
         hash: ItemHash,
         id: &'c str,
-        version: &'c str,
+        parts: VersionParts<'c>,
         buffer: &'c mut Vec<u8>,
     ) -> Self {
-        let parts = VersionParts::of(version).unwrap_or_default();
         buffer.clear();
-        for (_, value) in parts.values() {
+        for value in parts.amounts() {
             amounts::put(buffer, value);
         }
         Self {
@@ -167,6 +174,7 @@ impl<'c> ChunkRow<'c> {
             time_ms: parts.time_ms,
             amounts: buffer,
             count: 1,
+            is_first: false,
         }
     }
 
@@ -195,6 +203,17 @@ impl<'c> ChunkRow<'c> {
             values,
         )
     }
+
+    /// The version with only the meters that satisfy `is_kept`; `None` if no meter does.
+    #[inline]
+    pub(crate) fn version_in(
+        &self,
+        is_kept: impl Fn(&str) -> bool,
+        buffer: &mut String,
+    ) -> Option<Version> {
+        let (labels, rank) = ((self.shape, self.texts), (self.revision, self.time_ms));
+        Version::from_shape_in(labels, rank, amounts::all(self.amounts), is_kept, buffer)
+    }
 }
 
 /// A row whose texts and amounts are ranges in its chunk.
@@ -206,6 +225,7 @@ struct Slot {
     time_ms: u64,
     revision: u64,
     count: i64,
+    is_first: bool,
     amounts: Range<u32>,
     id: Range<u32>,
     texts: Range<u32>,
@@ -286,6 +306,7 @@ impl Chunk {
             time_ms: slot.time_ms,
             amounts: &self.amounts[wide(&slot.amounts)],
             count: slot.count,
+            is_first: slot.is_first,
         }
     }
 
@@ -301,6 +322,12 @@ impl Chunk {
     #[inline]
     pub(crate) fn time_ms(&self, at: usize) -> u64 {
         self.slots[at].time_ms
+    }
+
+    /// The sort keys of the lines that are first versions.
+    pub(crate) fn first_versions(&self) -> impl Iterator<Item = SortKey> {
+        let first = self.slots.iter().filter(|slot| slot.is_first);
+        first.map(|slot| SortKey::of(Kind::Line, slot.time_ms, slot.hash))
     }
 
     /// Its distinct shapes.
@@ -323,8 +350,18 @@ impl Chunk {
 
     /// The number of leading rows whose keys satisfy `is_before`. The chunk must be sorted.
     pub(crate) fn partition_point(&self, kind: Kind, is_before: impl Fn(SortKey) -> bool) -> usize {
+        self.partition_point_in(0..self.len(), kind, is_before)
+    }
+
+    /// The first of the sorted `rows` whose key does not satisfy `is_before`, or their end.
+    pub(crate) fn partition_point_in(
+        &self,
+        rows: Range<usize>,
+        kind: Kind,
+        is_before: impl Fn(SortKey) -> bool,
+    ) -> usize {
         let key = |slot: &Slot| SortKey::of(kind, slot.time_ms, slot.hash);
-        self.slots.partition_point(|slot| is_before(key(slot)))
+        rows.start + self.slots[rows].partition_point(|slot| is_before(key(slot)))
     }
 
     #[inline]
@@ -339,6 +376,7 @@ impl Chunk {
             time_ms: row.time_ms,
             revision: row.revision,
             count: row.count,
+            is_first: row.is_first,
             amounts: start..self.amounts.len() as u32,
             id,
             texts,

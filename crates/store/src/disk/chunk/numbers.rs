@@ -7,28 +7,26 @@
 //! numbers have width 0. If an outlier makes LEB128 shorter, the width is 255 and the differences
 //! are LEB128. The reader knows the number of values.
 
+use std::iter::repeat_n;
+
 use smallvec::SmallVec;
 
 use crate::util::bytes::{Cursor, put_varint};
 
 /// A column that needs no allocation if it is short. A small tenant's chunks have a few rows, and
 /// allocating their columns would cost more than decoding them.
-pub(crate) type Short<T> = SmallVec<[T; SHORT_ROWS_MAX]>;
+pub(crate) type Short<T> = SmallVec<T, SHORT_ROWS_MAX>;
 pub(super) const SHORT_ROWS_MAX: usize = 8;
 
 /// The widest packed number: with the bits of an unfinished byte, it must fit in a `u64`.
 const WIDTH_MAX: u32 = 56;
 const VARINTS: u8 = u8::MAX;
 
-fn width_of(number: u64) -> u32 {
-    u64::BITS - number.leading_zeros()
-}
-
 pub(super) fn put(out: &mut Vec<u8>, numbers: &[u64]) {
     let least = numbers.iter().copied().min().unwrap_or(0);
     let differences = || numbers.iter().map(|number| number - least);
-    let width = width_of(differences().fold(0, |all, difference| all | difference));
-    let varint_bits = |difference| 8 * width_of(difference | 1).div_ceil(7) as usize;
+    let width = u64::bit_width(differences().fold(0, |all, difference| all | difference));
+    let varint_bits = |difference| 8 * u64::bit_width(difference | 1).div_ceil(7) as usize;
     let packed_bits = width as usize * numbers.len();
     put_varint(out, least);
     if width > WIDTH_MAX || width > 8 && packed_bits > differences().map(varint_bits).sum() {
@@ -61,7 +59,7 @@ pub(super) fn take_as<T: Copy>(
     convert: impl Fn(u64) -> T,
 ) -> Option<Short<T>> {
     let least = cursor.varint()?;
-    let mut numbers = Short::from_elem(convert(least), count);
+    let mut numbers = Short::from_iter(repeat_n(convert(least), count));
     match cursor.u8()? {
         0 => {}
         VARINTS => {

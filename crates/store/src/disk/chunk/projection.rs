@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use hashbrown::HashSet;
 
-use super::codec::{Columns, Decoder, FixedColumns, decode_dimension, is_legacy};
+use super::codec::{Columns, Decoder, FixedColumns, Part, decode_dimension, is_legacy};
 use super::dimensions::{Column, Schema};
 use super::numbers::{Short, take_bytes};
 use super::summary::{Field, SummaryRange};
@@ -121,6 +121,31 @@ impl Projection {
     }
 }
 
+impl Part for Projection {
+    fn part(&self, rows: Range<usize>) -> Self {
+        // A dictionary with the texts of other tenants would be searched for each of them.
+        let dimension = |whole: &Dimension| {
+            let is_present = rows.clone().map(|at| !whole.text(at).is_empty());
+            let mut texts = Texts::default();
+            let present = rows.clone().map(|at| whole.text(at));
+            (present.filter(|text| !text.is_empty())).for_each(|text| texts.push(text));
+            let codes = (0..texts.len()).collect();
+            Dimension::new(texts, codes, is_present)
+        };
+        let valued = rows.start..rows.end.min(self.values.len());
+        Self {
+            kind: self.kind,
+            times_ms: Short::from(&self.times_ms[rows.clone()]),
+            revisions: Short::from(&self.revisions[rows.clone()]),
+            counts: Short::from(&self.counts[rows.clone()]),
+            has_meter: Short::from(&self.has_meter[rows.clone()]),
+            matches: Short::from(&self.matches[rows.clone()]),
+            values: self.values.get(valued).unwrap_or_default().to_vec(),
+            dimensions: self.dimensions.iter().map(dimension).collect(),
+        }
+    }
+}
+
 impl Wanted<'_> {
     /// Whether the values must be computed from whole rows.
     fn hashes_rows(&self, kind: Kind) -> bool {
@@ -145,7 +170,7 @@ impl Wanted<'_> {
 
     /// Computes [`Projection::matches`].
     fn matches(&self, has_meter: &[bool], dimensions: &[Dimension]) -> Short<bool> {
-        let mut matches = Short::from_slice(has_meter);
+        let mut matches = Short::from(has_meter);
         for (column, allowed) in &self.filter {
             let Dimension { texts, codes } = &dimensions[*column];
             let passes: Vec<_> = texts.iter().map(|text| allowed.contains(text)).collect();

@@ -23,6 +23,8 @@ pub(crate) struct Record {
     pub(crate) versions: Versions,
     /// Whether it has only [the part](super::stored_record) that some readings can change.
     pub(crate) is_partial: bool,
+    /// The entries of a wide id that is about to be voided. `versions` then has only a part.
+    pub(super) all_entries: Option<Arc<Vec<Version>>>,
 }
 
 impl Record {
@@ -104,7 +106,8 @@ impl Record {
 
     /// The approximate size of its versions as text, each with the id.
     pub(crate) fn bytes(&self) -> usize {
-        let each = self.versions.unordered();
+        let entries = self.all_entries.iter().flat_map(|all| all.iter());
+        let each = self.versions.unordered().chain(entries);
         each.map(|version| version.as_str().len() + self.id().len())
             .sum()
     }
@@ -131,12 +134,12 @@ pub(crate) struct Change {
 
 /// The difference between the two records of a change.
 struct Effect {
-    lines: SmallVec<[(Version, i64); 2]>,
-    new: SmallVec<[Version; 1]>,
+    lines: SmallVec<(Version, i64), 2>,
+    new: SmallVec<Version, 1>,
     /// Whether the new versions are stored with the id text.
     has_id: bool,
     /// The versions that count no more, sorted by text.
-    superseded: SmallVec<[Version; 1]>,
+    superseded: SmallVec<Version, 1>,
 }
 
 impl Change {
@@ -162,15 +165,16 @@ impl Change {
             self.compare_entries(|entry, sign| lines.push((entry.clone(), sign)));
             let known = self.before.versions.unordered();
             let lost = known.filter(|version| !self.after.versions.has(version));
-            let mut superseded = SmallVec::<[_; 1]>::from_iter(lost.cloned());
+            let mut superseded = SmallVec::<_, 1>::from_iter(lost.cloned());
             superseded.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
             let new = self.compare_versions();
             // In a partial record, an older version may only seem to count.
             let has_id = new.iter().any(|version| !self.horizon.expires(version))
                 || !self.after.is_partial && self.after.unexpired(self.horizon).is_some();
+            let new = new.into_iter().cloned().chain(self.survivor()).collect();
             Effect {
                 lines,
-                new: new.into_iter().cloned().collect(),
+                new,
                 has_id,
                 superseded,
             }
@@ -184,6 +188,9 @@ impl Change {
 
     /// Whether lookups no longer need a stored row of the id.
     pub(crate) fn supersedes(&self, row: &ChunkRow<'_>) -> bool {
+        if self.after.versions.is_void() {
+            return !row.shape.is_empty();
+        }
         let superseded = &self.effect().superseded;
         // A version's text begins with its shape, so most rows need not be turned into versions.
         let later = &superseded[superseded.partition_point(|lost| lost.as_str() < row.shape)..];
@@ -198,15 +205,34 @@ impl Change {
         has_shape && is_lost(row.version()) && !keeps_id()
     }
 
-    /// The versions to store: the new ones and, if none of them can carry a new id text, one more.
+    /// The versions to store: the new ones, any [survivor](Self::survivor), and one more if none of
+    /// the new ones can carry a new id text.
     pub(crate) fn new_versions(&self) -> &[Version] {
         &self.effect().new
     }
 
-    fn compare_versions(&self) -> SmallVec<[&Version; 1]> {
+    /// The only version so far, if it still counts. It may be a first version, which is stored only
+    /// as its line. That line may be cancelled now, and a merge of records would not see it.
+    fn survivor(&self) -> Option<Version> {
+        let mut known = self.before.versions.unordered();
+        let only = known
+            .next()
+            .filter(|_| known.next().is_none() && !self.before.is_partial)?;
+        let has_expired = self.horizon.expires(only);
+        let stored = || {
+            if has_expired {
+                only.stub()
+            } else {
+                only.clone()
+            }
+        };
+        self.after.versions.has(only).then(stored)
+    }
+
+    fn compare_versions(&self) -> SmallVec<&Version, 1> {
         let all = self.after.versions.unordered();
         let mut new =
-            SmallVec::<[_; 1]>::from_iter(all.filter(|version| !self.before.versions.has(version)));
+            SmallVec::<_, 1>::from_iter(all.filter(|version| !self.before.versions.has(version)));
         if self.after.id != self.before.id
             && new.iter().all(|version| self.horizon.expires(version))
         {
@@ -247,8 +273,13 @@ impl Change {
     }
 
     fn compare_entries(&self, mut take: impl FnMut(&Version, i64)) {
+        if let Some(all) = &self.before.all_entries {
+            debug_assert!(self.after.versions.is_void());
+            let current = all.iter().filter(|entry| !self.horizon.expires(entry));
+            return current.for_each(|entry| take(entry, -1));
+        }
         let [before, after] = [&self.before, &self.after].map(|record| {
-            let mut entries = SmallVec::<[_; 1]>::from_iter(record.versions.entries());
+            let mut entries = SmallVec::<_, 1>::from_iter(record.versions.entries());
             entries.retain(|entry| !self.horizon.expires(entry));
             entries.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
             (entries, record.id())
@@ -279,6 +310,16 @@ pub(crate) struct FirstVersion {
 }
 
 impl FirstVersion {
+    /// Builds its line, or else its record. Overwrites `buffer` with the packed amounts.
+    #[inline]
+    pub(crate) fn row<'f>(&'f self, buffer: &'f mut Vec<u8>) -> ChunkRow<'f> {
+        let parts = self.group.parts().unwrap_or_default();
+        ChunkRow {
+            is_first: self.has_line,
+            ..ChunkRow::of_parts(self.hash, self.texts().1, parts, buffer)
+        }
+    }
+
     /// The texts of the version and of the id.
     #[inline]
     pub(crate) fn texts(&self) -> (&str, &str) {
@@ -307,7 +348,7 @@ impl StagedChange {
         match self {
             Self::Other(change) => change.each_line(|entry, _, sign| take(entry.parts(), sign)),
             Self::First(_, first) => {
-                let line = VersionParts::of(first.texts().0).filter(|_| first.has_line);
+                let line = first.group.parts().filter(|_| first.has_line);
                 line.into_iter().for_each(|line| take(line, 1));
             }
         }
@@ -333,6 +374,7 @@ impl StagedChange {
             for record in [&mut change.before, &mut change.after] {
                 record.absorb(part);
                 record.is_partial = part.is_partial;
+                record.all_entries.clone_from(&part.all_entries);
             }
         }
     }

@@ -3,16 +3,20 @@
 //!
 //! Invariant: no input causes a panic. A lookup finds the rows that a merge would find.
 
-use std::ops::Range;
+use std::iter::repeat_n;
+use std::ops::{Range, RangeInclusive};
 
 use super::codec::{Columns, Decoder, FixedColumns, decode_dimension, is_legacy};
 use super::dimensions::{ColumnsOf, Schema};
 use super::numbers::{Short, take_bytes};
-use super::stored_record::NARROW_ROWS_MAX;
 use super::texts::Texts;
-use super::{Chunk, ChunkRow, ID_BYTES_MAX, Kind, NO_HASH, amounts};
+use super::{Chunk, ChunkRow, ID_BYTES_MAX, Kind, NO_HASH, amounts, legacy};
 use crate::util::bytes::Cursor;
 use headcount_model::{ItemHash, push_text};
+
+/// The most rows of an id that one memtable or run adds to a record at once, possibly under a lock.
+/// Tests reach wide ids with two rows.
+pub(crate) const NARROW_ROWS_MAX: usize = if cfg!(test) { 1 } else { 16 };
 
 /// The assumed length of a value that repeats, such as the name of a model.
 const REPEATED_BYTES: usize = 12;
@@ -39,7 +43,7 @@ impl AllColumns {
         for rows in schema.lengths(fixed.shape_of.iter().copied()) {
             dimensions.push(decode_dimension(take_bytes(cursor)?, rows)?);
         }
-        let (mut ids, mut hashes) = (None, Short::from_elem(NO_HASH, rows));
+        let (mut ids, mut hashes) = (None, Short::from_iter(repeat_n(NO_HASH, rows)));
         if with_ids {
             let ids = ids.insert(Texts::take(cursor, rows, ID_BYTES_MAX)?);
             for (_, hash) in ids.iter().zip(&mut hashes).filter(|(id, _)| id.is_empty()) {
@@ -71,23 +75,24 @@ impl AllColumns {
         }
     }
 
-    /// Passes `rows` to `take`. Returns the amounts of the later rows.
+    /// Passes the ascending `rows` to `take`. Returns the amounts of the later rows.
     #[inline]
     fn each_row<'p>(
         &self,
-        rows: Range<usize>,
+        rows: impl Iterator<Item = usize>,
         mut packed: &'p [u8],
         mut take: impl FnMut(&ChunkRow<'_>) -> Option<()>,
     ) -> Option<&'p [u8]> {
         let (fixed, mut texts) = (&self.fixed, String::with_capacity(128));
-        let mut passed = Short::from_elem(0, self.dimensions.len());
-        for alike in fixed.shape_of[..rows.start].chunk_by(usize::eq) {
-            amounts::split_off(&mut packed, alike.len() * self.amounts_per_row[alike[0]])?;
-            for column in &self.columns_of[alike[0]] {
-                passed[*column] += alike.len();
-            }
-        }
+        let (mut passed, mut next) = (Short::from_iter(repeat_n(0, self.dimensions.len())), 0);
         for at in rows {
+            let skipped = std::mem::replace(&mut next, at + 1)..at;
+            for alike in fixed.shape_of.get(skipped)?.chunk_by(usize::eq) {
+                amounts::split_off(&mut packed, alike.len() * self.amounts_per_row[alike[0]])?;
+                for column in &self.columns_of[alike[0]] {
+                    passed[*column] += alike.len();
+                }
+            }
             let shape = fixed.shape_of[at];
             texts.clear();
             for &column in &self.columns_of[shape] {
@@ -104,6 +109,7 @@ impl AllColumns {
                 time_ms: fixed.times_ms[at],
                 amounts: amounts::split_off(&mut packed, self.amounts_per_row[shape])?,
                 count: fixed.counts[at],
+                is_first: fixed.are_first[at],
             })?;
         }
         Some(packed)
@@ -119,7 +125,7 @@ impl AllColumns {
     }
 }
 
-pub(super) fn decode(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<Chunk> {
+fn decode(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<Chunk> {
     let (columns, packed) = &AllColumns::decode(bytes, kind, with_ids)?;
     let rows = columns.hashes.len();
     let mut chunk = Chunk::with_capacity(rows, columns.text_bytes(), packed.len());
@@ -130,10 +136,31 @@ pub(super) fn decode(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<Chunk> 
     left.is_empty().then_some(chunk)
 }
 
-/// Decodes chunks of records for lookups.
+impl Decoder for Columns {
+    type Output = Chunk;
+
+    fn decode(&self, bytes: &[u8], kind: Kind) -> Option<Chunk> {
+        let with_ids = kind != Kind::Summary && *self >= Self::Ids;
+        let mut chunk = if is_legacy(bytes) {
+            legacy::decode(bytes, kind, with_ids)?
+        } else {
+            decode(bytes, kind, with_ids)?
+        };
+        if *self == Self::Hashes {
+            chunk.hash_ids();
+        }
+        Some(chunk)
+    }
+
+    fn convert(&self, chunk: Chunk, _: Kind) -> Chunk {
+        chunk
+    }
+}
+
+/// Decodes chunks of records or lines for lookups.
 pub(crate) struct ForLookups;
 
-/// A sorted chunk of records, whose rows are built only when they are found.
+/// A chunk whose rows are built only when they are found.
 pub(crate) enum Searchable {
     /// With the packed amounts.
     Columns(Box<AllColumns>, Vec<u8>),
@@ -157,20 +184,62 @@ impl Decoder for ForLookups {
 }
 
 impl Searchable {
-    /// The positions of the rows with `hash`.
-    pub(super) fn rows_of(&self, hash: ItemHash) -> Range<usize> {
+    fn len(&self) -> usize {
         match self {
-            Self::Columns(columns, _) => {
-                equal_range(columns.hashes.len(), hash, |at| columns.hash(at))
-            }
-            Self::Legacy(chunk) => equal_range(chunk.len(), hash, |at| chunk.slots[at].hash),
+            Self::Columns(columns, _) => columns.hashes.len(),
+            Self::Legacy(chunk) => chunk.len(),
         }
     }
 
-    /// Passes `rows` to `take`; `None` if the chunk is malformed.
-    pub(super) fn each_row(
+    #[inline]
+    pub(crate) fn hash(&self, at: usize) -> ItemHash {
+        match self {
+            Self::Columns(columns, _) => columns.hash(at),
+            Self::Legacy(chunk) => chunk.slots[at].hash,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn time_ms(&self, at: usize) -> u64 {
+        match self {
+            Self::Columns(columns, _) => columns.fixed.times_ms[at],
+            Self::Legacy(chunk) => chunk.time_ms(at),
+        }
+    }
+
+    /// The positions of the records with `hash`, among the sorted `rows` or else all rows. It is a
+    /// binary search, so that only the probed ids are hashed.
+    pub(super) fn rows_of(&self, rows: Option<Range<usize>>, hash: ItemHash) -> Range<usize> {
+        let rows = rows.unwrap_or(0..self.len());
+        let first = partition_point(rows.clone(), |at| self.hash(at) < hash);
+        // Most ids have one row, so the end is usually near.
+        let near = first..rows.end.min(first + NARROW_ROWS_MAX);
+        let end = near.clone().find(|at| self.hash(*at) != hash);
+        let far = || partition_point(near.end..rows.end, |at| self.hash(at) == hash);
+        first..end.unwrap_or_else(far)
+    }
+
+    /// Appends the position and the hash of each line at `time_ms` that has one of `hashes`. All
+    /// rows must be sorted.
+    pub(crate) fn find_lines(
         &self,
-        rows: Range<usize>,
+        time_ms: u64,
+        hashes: RangeInclusive<ItemHash>,
+        found: &mut Vec<(usize, ItemHash)>,
+    ) {
+        let start = partition_point(0..self.len(), |at| self.time_ms(at) < time_ms);
+        let end = partition_point(start..self.len(), |at| self.time_ms(at) == time_ms);
+        // The last line is hashed below in any case, and is usually the only one.
+        let probed = start..end.saturating_sub(1);
+        let first = partition_point(probed, |at| self.hash(at) < *hashes.start());
+        let lines = (first..end).map(|at| (at, self.hash(at)));
+        found.extend(lines.take_while(|(_, hash)| hashes.contains(hash)));
+    }
+
+    /// Passes the ascending `rows` to `take`; `None` if the chunk is malformed.
+    pub(crate) fn each_row(
+        &self,
+        rows: impl Iterator<Item = usize>,
         mut take: impl FnMut(&ChunkRow<'_>),
     ) -> Option<()> {
         match self {
@@ -184,15 +253,6 @@ impl Searchable {
         }
         Some(())
     }
-}
-
-/// Binary-searches `rows` rows for `hash`, so that only the probed ids are hashed.
-fn equal_range(rows: usize, hash: ItemHash, hash_of: impl Fn(usize) -> ItemHash) -> Range<usize> {
-    let first = partition_point(0..rows, |at| hash_of(at) < hash);
-    // Most ids have one row, so the end is usually near.
-    let near = first..rows.min(first + NARROW_ROWS_MAX);
-    let end = near.clone().find(|at| hash_of(*at) != hash);
-    first..end.unwrap_or_else(|| partition_point(near.end..rows, |at| hash_of(at) == hash))
 }
 
 /// The first of `rows` that does not satisfy `is_before`, or their end.

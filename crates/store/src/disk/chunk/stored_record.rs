@@ -6,7 +6,8 @@
 //! An id can have any number of meters, and is *wide* if a memtable or run has more than
 //! [`NARROW_ROWS_MAX`] rows of it. A reading competes only with the versions that count in its own
 //! meters. The lines of those rivals depend on which of their other meters they count in. So the
-//! part has the winners of both sets of meters, which two passes over the rows find.
+//! part has the winners of both sets of meters, which two passes over the rows find. For a void, it
+//! has a plain list of all entries instead of the second set.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,14 +15,11 @@ use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 
+use super::entries::entries_of;
 use super::record::Record;
-use super::rows::Searchable;
+use super::rows::{NARROW_ROWS_MAX, Searchable};
 use super::{Chunk, ChunkRow, meters_of};
 use headcount_model::{Horizon, ItemHash, Version};
-
-/// The most rows of an id that one memtable or run adds to a record at once, possibly under a lock.
-/// Tests reach wide ids with two rows.
-pub(crate) const NARROW_ROWS_MAX: usize = if cfg!(test) { 1 } else { 16 };
 
 /// Rows of a wide id, which share the chunks that they are in.
 #[derive(Clone)]
@@ -64,9 +62,14 @@ impl StoredRecord {
         }
     }
 
-    /// Adds the rows with `hash` in a run's chunk; `None` if the chunk is malformed.
-    pub(crate) fn add_chunk(&mut self, chunk: Arc<Searchable>, hash: ItemHash) -> Option<()> {
-        let rows = chunk.rows_of(hash);
+    /// Adds the rows with `hash` in a run's chunk, or in a part of it; `None` if it is malformed.
+    pub(crate) fn add_chunk(
+        &mut self,
+        chunk: Arc<Searchable>,
+        part: Option<Range<usize>>,
+        hash: ItemHash,
+    ) -> Option<()> {
+        let rows = chunk.rows_of(part, hash);
         if rows.len() <= NARROW_ROWS_MAX {
             return chunk.each_row(rows, |row| self.narrow.add_row(row));
         }
@@ -109,9 +112,11 @@ impl StoredRecord {
         if self.narrow.versions.is_void() {
             return self.narrow;
         }
-        let changes_all_lines = |(new, id): &(Version, &str)| {
-            new.is_void() || self.narrow.yields_to_id(id) && !horizon.expires(new)
-        };
+        if incoming.iter().any(|(new, _)| new.is_void()) {
+            return self.with_all_entries();
+        }
+        let changes_all_lines =
+            |(new, id): &(Version, &str)| self.narrow.yields_to_id(id) && !horizon.expires(new);
         if incoming.iter().any(changes_all_lines) {
             return self.into_whole();
         }
@@ -123,6 +128,15 @@ impl StoredRecord {
             self.add_winners(others.into_iter());
         }
         self.narrow.is_partial = true;
+        self.narrow
+    }
+
+    fn with_all_entries(mut self) -> Record {
+        let mut versions = Vec::from_iter(self.narrow.versions.unordered().cloned());
+        for rows in &self.wide {
+            rows.each(|row| versions.push(row.version()));
+        }
+        self.narrow.all_entries = Some(Arc::new(entries_of(&versions)));
         self.narrow
     }
 

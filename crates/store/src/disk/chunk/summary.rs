@@ -18,7 +18,7 @@
 
 use std::collections::BTreeMap;
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 
 use super::dimensions::SplitChunk;
@@ -59,6 +59,7 @@ pub(super) fn put_fields(out: &mut Vec<u8>, sum: Decimal, max: Decimal, digest: 
 impl Kind {
     pub(crate) fn amounts_per_meter(self) -> usize {
         match self {
+            Self::Pointer => 0,
             Self::Record | Self::Line => 1,
             Self::Summary => Field::Digest as usize + 1,
         }
@@ -183,7 +184,7 @@ struct MeterTotals {
 #[derive(Default)]
 struct Totals {
     count: i64,
-    meters: SmallVec<[MeterTotals; 2]>,
+    meters: SmallVec<MeterTotals, 2>,
 }
 
 impl Totals {
@@ -200,6 +201,13 @@ impl Totals {
             totals.digest += added.digest;
         }
     }
+}
+
+/// Whether the lines have too many groups even by their meters alone. Finding that out first halves
+/// the time in which a memtable takes readings that each have meters of their own.
+fn has_too_many_meters(lines: &Chunk) -> bool {
+    let meters = lines.shapes().map(|shape| shape.split('/').next());
+    meters.len() > GROUPS_MAX && HashSet::<_>::from_iter(meters).len() > GROUPS_MAX
 }
 
 /// A summary that is being built.
@@ -247,6 +255,10 @@ impl Summary {
             // Each shape is a group, so dropping dimensions one by one cannot be enough.
             self.grouping.detail = Detail::Meters;
             self.regroup();
+        }
+        if has_too_many_meters(lines.chunk) {
+            self.grouping.detail = Detail::Nothing;
+            self.groups.clear();
         }
         for (name, column) in lines.schema.names.iter().zip(&lines.columns) {
             if self.grouping.keeps(name) {
@@ -367,6 +379,7 @@ impl Summary {
                 time_ms: last_ms,
                 amounts: &packed,
                 count: *count,
+                is_first: false,
             });
         }
     }

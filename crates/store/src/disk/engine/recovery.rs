@@ -29,8 +29,7 @@ use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{Files, TEMPORARY};
 use crate::state::checkpoint::{self, Image};
 use crate::state::key_totals::KeyTotals;
-use crate::{CommittedState, Key, StoreError, StoreShape};
-use headcount_model::plural::{counted, counted_as};
+use crate::{CommittedState, Key, StoreError};
 use headcount_model::{GroupName, Horizon, ItemHash};
 
 /// Opens the store in `files`, or makes a new one if there is none. Returns its state, and the
@@ -38,20 +37,19 @@ use headcount_model::{GroupName, Horizon, ItemHash};
 pub(crate) fn recover(
     files: &Arc<dyn Files>,
     hold: &Weak<DirLock>,
-    shape: StoreShape,
     options: &DiskOptions,
 ) -> Result<(Recovered, Journal, u64), StoreError> {
     // An earlier process may have died between renaming a file and syncing the directory. Such
     // names must be durable before anything depends on them.
     files.sync_names()?;
     if !files.has(manifest::NAME)? {
-        create(files, shape, options)?;
+        create(files, options)?;
     }
     let manifest = Manifest::read(&**files)?;
     if manifest.is_former {
         numbered_tenants::upgrade(files, hold, options, &manifest)?;
     }
-    let (mut recovered, reader) = read(files, shape, options, options.opening_filter_bytes_max)?;
+    let (mut recovered, reader) = read(files, options, options.opening_filter_bytes_max)?;
     // A damaged generation file must be detected before anything is removed.
     generation::read(&**files)?;
     let mut needed = SpaceToConvert::default();
@@ -108,7 +106,6 @@ fn to_convert(dir: &Path) -> Option<(Arc<dyn Files>, Manifest)> {
 }
 
 /// Whether opening the store in `dir` converts it, which takes time in proportion to its size.
-#[must_use]
 pub fn is_converted_at_start(dir: &Path) -> bool {
     to_convert(dir).is_some()
 }
@@ -120,8 +117,8 @@ pub fn is_converted_at_start(dir: &Path) -> bool {
 /// There is not enough space. Any other error is reported when its store is opened.
 pub fn check_space_to_convert(dirs: &[PathBuf], options: &DiskOptions) -> Result<(), StoreError> {
     let (mut needed, mut disk) = (SpaceToConvert::default(), None);
-    for (files, Manifest { partitioning, .. }) in dirs.iter().filter_map(|dir| to_convert(dir)) {
-        let store = read(&files, StoreShape { partitioning }, options, 0);
+    for (files, _) in dirs.iter().filter_map(|dir| to_convert(dir)) {
+        let store = read(&files, options, 0);
         if store.and_then(|(store, _)| needed.add(&store)).is_ok() {
             disk = Some(files);
         }
@@ -133,17 +130,16 @@ pub fn check_space_to_convert(dirs: &[PathBuf], options: &DiskOptions) -> Result
 /// a crash stay.
 pub(crate) fn recover_for_reading(
     files: &Arc<dyn Files>,
-    shape: StoreShape,
     options: &DiskOptions,
 ) -> Result<Recovered, StoreError> {
     if files.has(manifest::NAME)? {
-        return Ok(read(files, shape, options, u64::MAX)?.0);
+        return Ok(read(files, options, u64::MAX)?.0);
     }
     // The process died before it had made the store.
-    let manifest = Manifest::new(shape.partitioning);
+    let manifest = Manifest::new();
     refuse_remains(files, &manifest)?;
     let filters = Filters::new(options.filters_bytes_max());
-    let committed = shape.empty_state();
+    let committed = CommittedState::default();
     Ok(Recovered::without_journal(
         manifest,
         committed,
@@ -155,20 +151,11 @@ pub(crate) fn recover_for_reading(
 /// Reads the files of the manifest, with filters of `filter_bytes_max` in all, and the journal.
 fn read(
     files: &Arc<dyn Files>,
-    shape: StoreShape,
     options: &DiskOptions,
     filter_bytes_max: u64,
 ) -> Result<(Recovered, SegmentReader), StoreError> {
     let manifest = Manifest::read(&**files)?;
     manifest.refuse_former(&**files)?;
-    if manifest.partitioning != shape.partitioning {
-        let (its, ours) = (manifest.partitioning.count(), shape.partitioning.count());
-        let (its, ours) = (counted(its, "partition"), counted_as(ours, "is", "are"));
-        return Err(StoreError::Foreign {
-            path: files.dir_path().to_owned(),
-            detail: format!("the store has {its}, but {ours} configured"),
-        });
-    }
     let (runs, filters, committed) = read_files(files, &manifest, options, filter_bytes_max)?;
     let erased_in_runs = committed.erased().len();
     let mut replay = Replay::new(&manifest, committed, &runs, options);
@@ -232,12 +219,8 @@ pub(crate) fn recover_backup(
 
 /// Makes an empty store, unless the directory contains files that only an older store can have
 /// left.
-fn create(
-    files: &Arc<dyn Files>,
-    shape: StoreShape,
-    options: &DiskOptions,
-) -> Result<(), StoreError> {
-    let manifest = Manifest::new(shape.partitioning);
+fn create(files: &Arc<dyn Files>, options: &DiskOptions) -> Result<(), StoreError> {
+    let manifest = Manifest::new();
     refuse_remains(files, &manifest)?;
     let ahead_bytes = options.journal_ahead_bytes;
     Journal::create(&**files, manifest.first_segment, 1, ahead_bytes, None)?;
@@ -274,12 +257,11 @@ fn read_committed_state(
     manifest: &Manifest,
     runs: &[Arc<Run>],
 ) -> Result<CommittedState, StoreError> {
-    let partitioning = manifest.partitioning;
     let mut committed = if manifest.checkpoint == 0 {
-        StoreShape { partitioning }.empty_state()
+        CommittedState::default()
     } else {
         let (number, commit) = (manifest.checkpoint, manifest.commit);
-        checkpoint::read(files, number, commit, partitioning)?
+        checkpoint::read(files, number, commit)?
     };
     committed.has_extended = manifest.has_extended;
     committed.horizon = manifest.horizon;
@@ -351,7 +333,7 @@ impl<'r> Replay<'r> {
         Self {
             runs,
             committed,
-            memtable: Memtable::with_capacity(memtable_keys_max, 0, manifest.partitioning),
+            memtable: Memtable::with_capacity(memtable_keys_max, 0),
             frozen: None,
             memtable_keys_max,
             first_segment: manifest.first_segment,
@@ -413,8 +395,8 @@ impl<'r> Replay<'r> {
             }
             let position = &mut self.committed.position;
             for (id, _) in staged.records() {
-                if let Some(part) = position.get((id.partition, id.epoch))? {
-                    position.revive((id.partition, id.epoch), part);
+                if let Some(part) = position.get(id.epoch)? {
+                    position.revive(id.epoch, part);
                 }
             }
             self.committed.apply(&staged, &self.memtable.tenants);
@@ -460,8 +442,7 @@ impl<'r> Replay<'r> {
         let mut lookup = RecordLookup::new(if with_lines { self.runs } else { &[] });
         for facts in facts.by_id() {
             let older = self.frozen.iter().filter(|_| with_lines);
-            let memtables =
-                SmallVec::<[_; 2]>::from_iter([&self.memtable].into_iter().chain(older));
+            let memtables = SmallVec::<_, 2>::from_iter([&self.memtable].into_iter().chain(older));
             let stored = facts.look_up(&mut lookup, &memtables, horizon)?;
             drop(memtables);
             if stored.is_partial {
@@ -499,8 +480,7 @@ impl<'r> Replay<'r> {
 
     /// Freezes the keys that were read so far. All segments but the last become one memtable.
     fn freeze(&mut self) {
-        let partitioning = self.committed.partitioning();
-        let empty = Memtable::with_capacity(self.memtable_keys_max, 0, partitioning);
+        let empty = Memtable::with_capacity(self.memtable_keys_max, 0);
         let full = std::mem::replace(&mut self.memtable, empty);
         let Some(frozen) = &mut self.frozen else {
             self.frozen = Some(full);

@@ -57,7 +57,7 @@ impl Unflushed {
             meters.push(readings);
             for (number, name) in (0..).map(TenantNumber).zip(tenants.names()) {
                 if !committed.erased().hides(name) {
-                    keys += tenants.counts_of(number).iter().sum::<u64>();
+                    keys += tenants.count_of(number);
                     other_bytes += name.as_str().len() as u64 + GROUP_BYTES_MAX;
                 }
             }
@@ -102,6 +102,7 @@ impl Unflushed {
             memory: &self.meters,
             erased: self.image.committed.erased(),
             purged_before: Horizon::NONE,
+            spared_bytes: 0,
         };
         readings.write(&mut writer)?;
         writer.finish().map(Some)

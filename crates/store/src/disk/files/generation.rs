@@ -9,7 +9,7 @@
 use crate::StoreError;
 use crate::fs::vfs::Files;
 use crate::util::bytes::{Format, append_checksum};
-use headcount_model::{Generation, KeptGeneration};
+use headcount_replication::{Generation, KeptGeneration};
 
 /// The name of the file.
 pub(crate) const NAME: &str = "GENERATION";

@@ -3,7 +3,7 @@
 //! Invariant: the manifest is replaced atomically, after everything that it contains is on disk,
 //! and before any file that it no longer contains is removed.
 //!
-//! Layout of the file `MANIFEST`, little-endian: magic `HCMF`, version (u32), partitions (u16),
+//! Layout of the file `MANIFEST`, little-endian: magic `HCMF`, version (u32), partitions (u16, 1),
 //! commit (u64: the last one in runs and checkpoint), checkpoint (u64, 0 for none), first segment
 //! (u64), next number (u64), runs (u32 count; each its number u64 and keys u64), from version 3
 //! on the file of epochs (u64; in version 3 not 0), from version 6 on whether there may be
@@ -16,7 +16,7 @@ use crate::StoreError;
 use crate::disk::run::Run;
 use crate::fs::vfs::Files;
 use crate::util::bytes::{Format, append_checksum, layout};
-use headcount_model::{GroupKind, Horizon, Partitioning};
+use headcount_model::{GroupKind, Horizon, SolePartition};
 
 /// The name of the file.
 pub(crate) use crate::data_dir::MANIFEST as NAME;
@@ -123,7 +123,6 @@ pub(crate) struct Manifest {
     /// The greatest horizon in the runs. A salvage that loses its key thus still refuses expired
     /// periods, instead of adding up their stubs to 0.
     pub(crate) horizon: Horizon,
-    pub(crate) partitioning: Partitioning,
     /// The last commit that the runs and the checkpoint contain; 0 for none.
     pub(crate) commit: u64,
     /// The number of the checkpoint; 0 if there is none yet.
@@ -139,7 +138,7 @@ pub(crate) struct Manifest {
 
 impl Manifest {
     /// Makes the manifest of a new store.
-    pub(crate) fn new(partitioning: Partitioning) -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             is_former: false,
             is_dated: false,
@@ -149,7 +148,6 @@ impl Manifest {
             has_extended: false,
             has_horizon: false,
             horizon: Horizon::NONE,
-            partitioning,
             commit: 0,
             checkpoint: 0,
             epochs: 0,
@@ -286,7 +284,7 @@ impl Manifest {
             (false, _) => WITH_EPOCHS,
         };
         let mut out = format.start();
-        out.extend_from_slice(&self.partitioning.count().to_le_bytes());
+        out.extend_from_slice(&SolePartition::COUNT.to_le_bytes());
         out.extend_from_slice(&self.commit.to_le_bytes());
         out.extend_from_slice(&self.checkpoint.to_le_bytes());
         out.extend_from_slice(&self.first_segment.to_le_bytes());
@@ -318,6 +316,7 @@ impl Manifest {
         let mut formats = FORMATS.iter();
         let (version, mut cursor) =
             formats.find_map(|format| Some((format.version, format.fields(bytes)?)))?;
+        cursor.partition_count()?;
         let mut manifest = Self {
             is_former: version == FORMER.version,
             is_dated: version >= WITH_SIGHTINGS.version,
@@ -327,7 +326,6 @@ impl Manifest {
             has_extended: false,
             has_horizon: version == WITH_HORIZON.version,
             horizon: Horizon::NONE,
-            partitioning: Partitioning::new(cursor.u16()?)?,
             commit: cursor.u64()?,
             checkpoint: cursor.u64()?,
             epochs: 0,
@@ -378,14 +376,13 @@ mod tests {
         ) {
             let [commit, checkpoint, first_segment, next_number] = numbers;
             let runs = runs.into_iter().map(|(number, keys)| RunEntry { number, keys }).collect();
-            let partitioning = Partitioning::SINGLE;
             let epochs = if is_former { 0 } else { epochs };
             let lines = lines.filter(|_| derived.is_some() && is_dated && !is_former);
             let has_horizon = has_horizon && has_deletions && is_dated && !is_former;
             let manifest = Manifest {
                 lines_derived: lines.map(|lines| lines.0),
                 has_extended: lines.is_some_and(|lines| lines.1),
-                is_former, partitioning, commit, checkpoint, epochs, first_segment, next_number,
+                is_former, commit, checkpoint, epochs, first_segment, next_number,
                 runs, is_dated: is_dated && !is_former,
                 has_deletions: has_deletions && is_dated && !is_former,
                 has_horizon, horizon: Horizon::at_ms(if has_horizon { commit / 3 } else { 0 }),

@@ -8,7 +8,7 @@
 //! commit's number (u64), bytes of payload (u32), CRC-32 of the payload (u32), CRC-32 of the
 //! preceding header bytes (u32). Payload: completeness (u8: 0 unchanged, 1 incomplete, 2 complete);
 //! tenants that are new in the segment (u32 count; each u16 length in bytes, then UTF-8); applied
-//! batches (u32 count; each partition u16, epoch u128, sequence u64, checksum u32); new keys (u32
+//! batches (u32 count; each a zero u16, epoch u128, sequence u64, checksum u32); new keys (u32
 //! count; each 16 bytes, with the index of its tenant among those of the segment). Then, unless
 //! both are empty: the prior ledger value for the id of each new sighting and void (u32 count, 0 if
 //! no id had a value; each a u32: 0 if the id was voided, its earliest quarter-hour plus 1, or all
@@ -19,7 +19,8 @@ use crate::state::earliest::{Earliest, facts};
 use crate::state::tenants::Tenants;
 use crate::util::bytes::{Cursor, layout};
 use crate::{KEY_BYTES, Key, TenantNumber, WriteBatch};
-use headcount_model::{BatchId, Epoch, GroupName, ItemHash, Partition};
+use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash, SolePartition};
+use headcount_replication::{BatchId, Epoch};
 
 /// Alignment of records in bytes.
 pub(crate) const ALIGN_BYTES: usize = 16;
@@ -92,6 +93,9 @@ pub(crate) fn encode(
         out.extend_from_slice(&(older.len() as u32).to_le_bytes());
         out.extend(older.iter().flat_map(|earliest| earliest.0.to_le_bytes()));
         out.extend_from_slice(&(staged.readings().len() as u32).to_le_bytes());
+        let bytes =
+            |(group, _): &(GroupName, _)| size_of::<u16>() + group.bytes() + ITEM_HASH_BYTES;
+        out.reserve(staged.readings().iter().map(bytes).sum::<usize>() + ALIGN_BYTES);
         for (group, hash) in staged.readings() {
             encode_name(out, group);
             out.extend_from_slice(&hash.0);
@@ -125,7 +129,7 @@ fn encode_payload(out: &mut Vec<u8>, staged: &WriteBatch, keys: &[Key]) {
     out.extend_from_slice(&(staged.records().len() as u32).to_le_bytes());
     for &(id, checksum) in staged.records() {
         let applied = AppliedBatch {
-            partition: id.partition.0,
+            partition: SolePartition::NUMBER,
             epoch: id.epoch.0,
             sequence: id.sequence,
             checksum,
@@ -170,8 +174,8 @@ impl Commit {
         let mut records = Vec::with_capacity(count);
         for _ in 0..count {
             let applied = AppliedBatch::decode(&mut cursor)?;
+            SolePartition::try_from(applied.partition).ok()?;
             let id = BatchId {
-                partition: Partition(applied.partition),
                 epoch: Epoch(applied.epoch),
                 sequence: applied.sequence,
             };
@@ -222,7 +226,7 @@ impl Commit {
             let number = *numbers.get(key.tenant().0 as usize)?;
             keys.push(key.with(number));
         }
-        staged.count_keys(tenants, &keys);
+        staged.count_keys(&keys);
         if !self.older.is_empty() {
             let facts = facts(&keys, |number| staged.name(number, tenants));
             (facts.map(|(.., keys)| keys.len()).sum::<usize>() == self.older.len()).then_some(())?;
@@ -254,29 +258,24 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use headcount_model::Partitioning;
 
     fn staged() -> impl Strategy<Value = (WriteBatch, Vec<Key>)> {
         (
             prop::collection::btree_set("[a-zé]{1,9}", 0..5),
-            prop::collection::vec((0_u16..3, any::<u128>(), any::<u64>(), any::<u32>()), 0..4),
+            prop::collection::vec((any::<u128>(), any::<u64>(), any::<u32>()), 0..4),
             prop::option::of(any::<bool>()),
             prop::collection::vec(any::<[u8; KEY_BYTES]>(), 0..20),
         )
             .prop_map(|(names, records, complete, keys)| {
                 let mut staged = WriteBatch::default();
-                let committed = Tenants::with_capacity(0, Partitioning::SINGLE);
+                let committed = Tenants::with_capacity(0);
                 for name in names {
                     let name = GroupName::new(&name).expect("valid");
                     staged.number_or_new(&committed, &name).expect("few");
                 }
-                for (partition, epoch, sequence, checksum) in records {
-                    let (partition, epoch) = (Partition(partition), Epoch(epoch));
-                    let id = BatchId {
-                        partition,
-                        epoch,
-                        sequence,
-                    };
+                for (epoch, sequence, checksum) in records {
+                    let epoch = Epoch(epoch);
+                    let id = BatchId { epoch, sequence };
                     staged.record(id, checksum);
                 }
                 if let Some(complete) = complete {
@@ -320,7 +319,7 @@ mod tests {
         #[test]
         fn any_payload_is_read_without_a_panic(bytes in prop::collection::vec(0_u8..4, 0..100)) {
             if let Some(commit) = Commit::decode(&bytes) {
-                let committed = Tenants::with_capacity(0, Partitioning::SINGLE);
+                let committed = Tenants::with_capacity(0);
                 let _ = commit.stage(&committed, &mut Vec::new());
             }
         }

@@ -3,8 +3,8 @@
 //! Invariant: a checkpoint that is truncated or of another commit is refused.
 //!
 //! Layout, little-endian: frames. The first one is that of later formats; then frames of whole
-//! tenants in order of their numbers (name: u16 length in bytes, UTF-8; a LEB128 count for each
-//! partition), then frames of whole epochs.
+//! tenants in order of their numbers (name: u16 length in bytes, UTF-8; its count in LEB128), then
+//! frames of whole epochs.
 
 use super::LegacyState;
 use crate::disk::files::manifest::Manifest;
@@ -14,7 +14,8 @@ use crate::state::checkpoint::{decode_epoch, name, read_head};
 use crate::state::frames::{self, FrameReader};
 use crate::util::bytes::{Cursor, Format};
 use crate::{StoreError, TenantNumber};
-use headcount_model::{GroupName, Partitioning, Position};
+use headcount_model::GroupName;
+use headcount_replication::Position;
 
 const FORMAT: Format = Format {
     version: 1,
@@ -24,14 +25,14 @@ const FORMAT: Format = Format {
 /// Reads the checkpoint of `manifest`, and keeps all but its names.
 pub(crate) fn read(files: &dyn Files, manifest: &Manifest) -> Result<LegacyState, StoreError> {
     let mut frames = open(files, manifest)?;
-    let head = read_head(&mut frames, manifest.commit, manifest.partitioning)?;
+    let head = read_head(&mut frames, manifest.commit)?;
     let (mut tenants, mut items) = (0, 0_u64);
     let mut position = Position::default();
     while frames.load()? {
         let mut cursor = Cursor::new(&frames.frame);
         while cursor.remaining() > 0 {
             let read = if tenants < head.tenants {
-                tenant(&mut cursor, manifest.partitioning).map(|(_, count)| {
+                tenant(&mut cursor).map(|(_, count)| {
                     items = items.saturating_add(count);
                     tenants += 1;
                 })
@@ -64,7 +65,6 @@ fn open(files: &dyn Files, manifest: &Manifest) -> Result<FrameReader, StoreErro
 /// The names of tenants for ascending numbers. It holds one frame of the checkpoint.
 pub(crate) struct Names<'a> {
     store: &'a LegacyState,
-    partitioning: Partitioning,
     /// `None` if the store has no checkpoint.
     frames: Option<FrameReader>,
     /// The names of the frame that was read last, and the number of the first one.
@@ -79,15 +79,13 @@ impl<'a> Names<'a> {
         manifest: &Manifest,
         store: &'a LegacyState,
     ) -> Result<Self, StoreError> {
-        let partitioning = manifest.partitioning;
         let frames = (manifest.checkpoint != 0).then(|| open(files, manifest));
         let mut frames = frames.transpose()?;
         if let Some(frames) = &mut frames {
-            read_head(frames, manifest.commit, partitioning)?;
+            read_head(frames, manifest.commit)?;
         }
         Ok(Self {
             store,
-            partitioning,
             frames,
             names: Vec::new(),
             first: 0,
@@ -106,7 +104,7 @@ impl<'a> Names<'a> {
             self.names.clear();
             let mut cursor = Cursor::new(&frames.frame);
             while cursor.remaining() > 0 && self.first + self.names.len() < tenants {
-                let read = tenant(&mut cursor, self.partitioning);
+                let read = tenant(&mut cursor);
                 let (name, _) = read.ok_or_else(|| frames.bad("a frame has an invalid field"))?;
                 self.names.push(name);
             }
@@ -116,14 +114,9 @@ impl<'a> Names<'a> {
     }
 }
 
-/// Decodes a tenant with its count over all partitions.
-fn tenant(cursor: &mut Cursor<'_>, partitioning: Partitioning) -> Option<(GroupName, u64)> {
-    let name = decode_name(cursor)?;
-    let mut sum = 0_u64;
-    for _ in partitioning.all() {
-        sum = sum.checked_add(cursor.varint()?)?;
-    }
-    Some((name, sum))
+/// Decodes a tenant with its count.
+fn tenant(cursor: &mut Cursor<'_>) -> Option<(GroupName, u64)> {
+    Some((decode_name(cursor)?, cursor.varint()?))
 }
 
 #[cfg(test)]
@@ -143,7 +136,7 @@ mod tests {
     fn write(files: &SimFiles) -> Manifest {
         let manifest = Manifest {
             checkpoint: 1,
-            ..Manifest::new(Partitioning::SINGLE)
+            ..Manifest::new()
         };
         let mut frames = FrameWriter::create(files, &name(1), 1, &FORMAT).expect("made");
         let head = CheckpointHead {

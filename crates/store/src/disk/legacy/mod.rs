@@ -6,7 +6,8 @@ pub(crate) mod checkpoint;
 pub(crate) mod run;
 
 use crate::Key;
-use headcount_model::{GroupName, Position};
+use headcount_model::GroupName;
+use headcount_replication::Position;
 
 /// What a former store has besides its runs.
 #[derive(Default)]

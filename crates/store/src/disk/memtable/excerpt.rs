@@ -9,29 +9,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::few::FewReadings;
+use super::few::{FewReadings, ROW_BYTES, shape_rows_bytes};
 use crate::disk::chunk::summary::Summary;
-use crate::disk::chunk::{Chunk, ChunkRow, Kind, meters_of};
+use crate::disk::chunk::{Chunk, ChunkRow, Kind};
 use crate::disk::run::row_merge::RowBuffer;
 use crate::disk::run::section::{Section, shape_key};
+use crate::disk::sorter;
 use crate::util::bytes::put_signed;
 use crate::util::search::partition_point_near;
-use headcount_model::{TenantName, names_in};
+use headcount_model::{TenantName, VersionParts, names_in};
 
 /// The rows of a full chunk.
 pub(crate) const CHUNK_ROWS: usize = 256;
 /// The fixed memory overhead of a chunk or a shape, excluding rows and text.
 const OVERHEAD_BYTES: usize = 224;
-/// The bytes that a shape adds to a flush per meter, excluding its text and the tenant's name.
-const SHAPE_ROW_BYTES: usize = 48;
-
-/// A rough upper bound on the size of a row or key in a run, excluding texts and amounts.
-pub(super) const ROW_BYTES: usize = 32;
-
-/// The bytes that a tenant's shape adds to a flush.
-pub(super) fn shape_rows_bytes(shape: &str, name_bytes: usize) -> usize {
-    meters_of(shape).count() * (SHAPE_ROW_BYTES + shape.len() + name_bytes)
-}
 
 /// A chunk of lines. Once full, it is sorted and gets a summary.
 #[derive(Clone)]
@@ -49,31 +40,34 @@ pub(super) struct Size {
     pub(super) memory_bytes: usize,
 }
 
-/// A chunk is charged 1.5 times, because one of the two memtables has its records copied to be
-/// sorted.
-fn charge(chunk: &Chunk) -> usize {
-    2 * OVERHEAD_BYTES + 3 * chunk.memory_bytes() / 2
+/// The memory of a chunk, with a share of what the flush of one of the two memtables needs to sort
+/// the chunk's records, or the pointers to its lines.
+fn charge(chunk: &Chunk, kind: Kind) -> usize {
+    let sorted_bytes = match kind {
+        Kind::Record => chunk.memory_bytes() / 2,
+        _ => chunk.len() * sorter::RECORD_BYTES,
+    };
+    2 * OVERHEAD_BYTES + chunk.memory_bytes() + sorted_bytes
 }
 
 impl Size {
     /// Starts the chunk after `full`. Growing each chunk by doubling would copy all rows again.
-    fn start(&mut self, full: Option<&Arc<Chunk>>) -> Arc<Chunk> {
+    fn start(&mut self, full: Option<&Arc<Chunk>>, kind: Kind) -> Arc<Chunk> {
         let chunk = full.map(|full| full.successor()).unwrap_or_default();
-        self.memory_bytes += charge(&chunk);
+        self.memory_bytes += charge(&chunk, kind);
         Arc::new(chunk)
     }
 
-    /// Appends a row, of which a run will have `copies`.
     #[inline]
-    fn push(&mut self, chunk: &mut Arc<Chunk>, row: &ChunkRow<'_>, copies: usize) {
-        let (memory, content) = (charge(chunk), chunk.content_bytes());
+    fn push(&mut self, chunk: &mut Arc<Chunk>, row: &ChunkRow<'_>, kind: Kind) {
+        let (memory, content) = (charge(chunk, kind), chunk.content_bytes());
         let chunk = Arc::make_mut(chunk);
         chunk.push(row);
         if chunk.len() == CHUNK_ROWS {
             chunk.shrink_to_fit();
         }
-        self.run_bytes += copies * (ROW_BYTES + chunk.content_bytes() - content);
-        self.memory_bytes = self.memory_bytes + charge(chunk) - memory;
+        self.run_bytes += ROW_BYTES + chunk.content_bytes() - content;
+        self.memory_bytes = self.memory_bytes + charge(chunk, kind) - memory;
     }
 }
 
@@ -104,10 +98,11 @@ impl TenantChunks {
             .last()
             .is_none_or(|chunk| chunk.len() == CHUNK_ROWS)
         {
-            self.records.push(self.size.start(self.records.last()));
+            self.records
+                .push(self.size.start(self.records.last(), Kind::Record));
         }
         let last = self.records.len() - 1;
-        self.size.push(&mut self.records[last], row, 1);
+        self.size.push(&mut self.records[last], row, Kind::Record);
         (last * CHUNK_ROWS + self.records[last].len() - 1) as u32
     }
 
@@ -118,28 +113,22 @@ impl TenantChunks {
         open.find_map(|(at, chunk)| (chunk.are_records == are_records).then_some(at))
     }
 
-    /// All chunks whose rows are records.
-    pub(super) fn all_records(&self) -> impl Iterator<Item = &Arc<Chunk>> {
-        let shared = self.lines.iter().filter(|chunk| chunk.are_records);
-        self.records.iter().chain(shared.map(|chunk| &chunk.lines))
-    }
-
     /// Appends a line. If that fills a chunk, returns the chunk's final index.
     #[inline]
-    pub(super) fn push_line(&mut self, row: &ChunkRow<'_>, is_record: bool) -> Option<usize> {
+    pub(super) fn push_line(&mut self, row: &ChunkRow<'_>) -> Option<usize> {
         self.count_shape(row);
-        let open = self.open_lines(is_record).unwrap_or_else(|| {
+        let open = self.open_lines(row.is_first).unwrap_or_else(|| {
             let full = self.lines[..self.full_chunks()].last();
-            let alike = full.filter(|full| full.are_records == is_record);
+            let alike = full.filter(|full| full.are_records == row.is_first);
             self.lines.push(LineChunk {
-                lines: self.size.start(alike.map(|full| &full.lines)),
+                lines: self.size.start(alike.map(|full| &full.lines), Kind::Line),
                 summary: None,
-                are_records: is_record,
+                are_records: row.is_first,
             });
             self.lines.len() - 1
         });
         let lines = &mut self.lines[open].lines;
-        self.size.push(lines, row, 1 + usize::from(is_record));
+        self.size.push(lines, row, Kind::Line);
         (lines.len() == CHUNK_ROWS).then(|| self.seal(open))
     }
 
@@ -298,7 +287,18 @@ impl Excerpt {
 
     /// The lines of a tenant that has too few readings for [chunks](Self::chunks).
     pub(crate) fn few_lines(&self, tenant: &TenantName) -> Option<Chunk> {
-        Some(self.readings(tenant)?.few()?.sorted(Kind::Line))
+        self.readings(tenant)?.few()?.sorted(Kind::Line)
+    }
+
+    /// Like [`Self::few_lines`], as the versions that were posted. All count 1.
+    pub(crate) fn few_versions(
+        &self,
+        tenant: &TenantName,
+    ) -> impl Iterator<Item = VersionParts<'_>> {
+        let few = self.readings(tenant).and_then(Readings::few);
+        let readings = few.map_or(&[][..], FewReadings::as_slice);
+        let lines = readings.iter().filter(|reading| reading.has_line);
+        lines.filter_map(|reading| reading.group.parts())
     }
 
     /// The first tenant after `tenant`, or the very first for `None`.
@@ -307,11 +307,11 @@ impl Excerpt {
         self.tenants.get(passed).map(|(name, _)| name)
     }
 
-    /// A tenant's chunks of records or of lines, each sorted.
+    /// A tenant's chunks of records or of lines, each sorted. First versions are only in the lines.
     pub(crate) fn sorted(&self, tenant: &TenantName, kind: Kind) -> Vec<Arc<Chunk>> {
         let own = match self.readings(tenant) {
             None => return Vec::new(),
-            Some(Readings::Few(few)) => return vec![Arc::new(few.sorted(kind))],
+            Some(Readings::Few(few)) => return Vec::from_iter(few.sorted(kind).map(Arc::new)),
             Some(Readings::Many(own)) => own,
         };
         let lines = own.lines.iter().map(|chunk| match chunk.summary {
@@ -319,20 +319,22 @@ impl Excerpt {
             None => sorted(&chunk.lines, kind),
         });
         match kind {
-            Kind::Record => own.all_records().map(|chunk| sorted(chunk, kind)).collect(),
-            Kind::Line | Kind::Summary => lines.collect(),
+            Kind::Record => own
+                .records
+                .iter()
+                .map(|chunk| sorted(chunk, kind))
+                .collect(),
+            Kind::Line | Kind::Summary | Kind::Pointer => lines.collect(),
         }
     }
 
-    /// Keeps only the records, and sorts them up front for a reader that seeks repeatedly.
+    /// Sorts the records up front for a reader that seeks repeatedly.
     pub(crate) fn sort_records(&mut self) {
         for (_, own) in &mut self.tenants {
             if let Readings::Many(own) = own {
-                own.records = own
-                    .all_records()
-                    .map(|chunk| sorted(chunk, Kind::Record))
-                    .collect();
-                own.lines.clear();
+                for chunk in &mut own.records {
+                    *chunk = sorted(chunk, Kind::Record);
+                }
             }
         }
     }

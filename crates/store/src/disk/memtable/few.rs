@@ -10,25 +10,36 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::excerpt::{ROW_BYTES, shape_rows_bytes};
 use crate::disk::chunk::record::{FirstVersion, Record};
-use crate::disk::chunk::{Chunk, ChunkRow, Kind};
-use headcount_model::{ItemHash, Labels, Version};
+use crate::disk::chunk::{Chunk, Kind};
+use headcount_model::{ItemHash, Version};
 
 /// The most readings of a list, because each query parses them again. Tests reach both forms.
 const READINGS_MAX: usize = if cfg!(test) { 4 } else { 16 };
 /// The memory of a reading besides its text: a slot in a half-full list, and the text's header.
 const READING_BYTES: usize = 2 * size_of::<FirstVersion>() + 32;
 
+/// The bytes that a shape adds to a flush per meter, excluding its text and the tenant's name.
+const SHAPE_ROW_BYTES: usize = 48;
+
+/// A rough upper bound on the size of a row or key in a run, excluding texts and amounts.
+pub(super) const ROW_BYTES: usize = 32;
+
+/// The bytes that a tenant's shape adds to a flush.
+pub(super) fn shape_rows_bytes(shape: &str, name_bytes: usize) -> usize {
+    let (meters, _) = shape.split_once('/').unwrap_or_default();
+    let commas = meters.bytes().filter(|byte| *byte == b',').count();
+    (commas + usize::from(!meters.is_empty())) * (SHAPE_ROW_BYTES + shape.len() + name_bytes)
+}
+
 /// A short list of readings, which is copied on write.
 #[derive(Clone, Default)]
-pub(super) struct FewReadings(Arc<SmallVec<[FirstVersion; 1]>>);
+pub(super) struct FewReadings(Arc<SmallVec<FirstVersion, 1>>);
 
 /// The shape of a reading's line; empty if there is no line.
 fn shape_of(reading: &FirstVersion) -> &str {
-    let (version, _) = reading.texts();
     if reading.has_line {
-        Labels::shape_of(version)
+        reading.group.shape()
     } else {
         ""
     }
@@ -47,10 +58,14 @@ impl FewReadings {
     pub(super) fn push(&mut self, reading: &FirstVersion) -> usize {
         let shape = Some(shape_of(reading));
         let new_shape = shape.filter(|_| self.0.last().map(shape_of) != shape);
-        Arc::make_mut(&mut self.0).push(reading.clone());
+        Arc::make_mut(&mut self.0).push(FirstVersion {
+            group: reading.group.detached(),
+            ..*reading
+        });
+        let name_bytes = reading.group.tenant().as_str().len();
         READING_BYTES
             + reading.group.as_str().len()
-            + new_shape.map_or(0, |new| self.shape_bytes(new))
+            + new_shape.map_or(0, |new| shape_rows_bytes(new, name_bytes))
     }
 
     /// Merges the reading with `hash` into `record`.
@@ -76,18 +91,11 @@ impl FewReadings {
         texts.map(str::len).sum()
     }
 
-    /// The bytes of a shape's rows in a flush, each of which repeats the tenant's name.
-    fn shape_bytes(&self, shape: &str) -> usize {
-        let name_bytes = self
-            .0
-            .first()
-            .map_or(0, |any| any.group.tenant().as_str().len());
-        shape_rows_bytes(shape, name_bytes)
-    }
-
+    /// The bytes of the shapes' rows in a flush, each of which repeats the tenant's name.
     fn shapes_bytes(&self) -> usize {
+        let name_bytes = (self.0.first()).map_or(0, |any| any.group.tenant().as_str().len());
         self.shapes()
-            .map(|(shape, _)| self.shape_bytes(shape))
+            .map(|(shape, _)| shape_rows_bytes(shape, name_bytes))
             .sum()
     }
 
@@ -98,20 +106,24 @@ impl FewReadings {
 
     /// A rough upper bound on the bytes of the records, lines and shapes in a run.
     pub(super) fn run_bytes(&self) -> usize {
-        2 * (self.text_bytes() + self.0.len() * ROW_BYTES) + self.shapes_bytes()
+        self.text_bytes() + self.0.len() * ROW_BYTES + self.shapes_bytes()
     }
 
-    /// The records or the lines, as a sorted chunk.
-    pub(super) fn sorted(&self, kind: Kind) -> Chunk {
+    /// The lines, or the records of the readings that have none, as a sorted chunk.
+    pub(super) fn sorted(&self, kind: Kind) -> Option<Chunk> {
+        let is_first = kind == Kind::Line;
+        let mut readings = self
+            .0
+            .iter()
+            .filter(|reading| reading.has_line == is_first)
+            .peekable();
+        readings.peek()?;
         let (bytes, mut buffer) = (self.text_bytes(), Vec::with_capacity(64));
         let mut chunk = Chunk::with_capacity(self.0.len(), bytes, bytes / 4);
-        for reading in self.as_slice() {
-            let (version, id) = reading.texts();
-            if kind == Kind::Record || reading.has_line {
-                chunk.push(&ChunkRow::of_text(reading.hash, id, version, &mut buffer));
-            }
+        for reading in readings {
+            chunk.push(&reading.row(&mut buffer));
         }
         chunk.sort(kind);
-        chunk
+        Some(chunk)
     }
 }

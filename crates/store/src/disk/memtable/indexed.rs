@@ -3,9 +3,9 @@
 //! Invariant: each record row that may be live is in the index, in its overflow, or in an open
 //! chunk of lines.
 //!
-//! Nearly every reading is the first version of its id, whose record and line are the same row. A
-//! chunk of such lines also serves as their records, so a memtable holds 50 % more readings.
-//! Its rows are indexed when the chunk is full, because sorting moves them.
+//! Nearly every reading is the first version of its id, whose record and line are the same row.
+//! Such lines have chunks of their own, which are indexed when the chunk is full, because sorting
+//! moves them.
 
 use std::borrow::Borrow;
 use std::collections::BTreeSet;
@@ -16,7 +16,8 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::excerpt::{CHUNK_ROWS, TenantChunks};
 use crate::disk::chunk::record::{Change, FirstVersion};
-use crate::disk::chunk::stored_record::{NARROW_ROWS_MAX, StoredRecord};
+use crate::disk::chunk::rows::NARROW_ROWS_MAX;
+use crate::disk::chunk::stored_record::StoredRecord;
 use crate::disk::chunk::{Chunk, ChunkRow, Kind};
 use crate::disk::run::block;
 use headcount_model::{ItemHash, TenantName};
@@ -89,17 +90,16 @@ impl IndexedChunks {
     pub(super) fn add(&mut self, change: &Change, buffer: &mut Vec<u8>) {
         change.each_line(|entry, id, count| {
             let row = ChunkRow::new(change.hash, id, entry, buffer);
-            self.push_line(&ChunkRow { count, ..row }, false);
+            self.push_line(&ChunkRow { count, ..row });
         });
         self.add_versions(change, buffer);
     }
 
     #[inline]
     pub(super) fn add_first(&mut self, first: &FirstVersion, buffer: &mut Vec<u8>) {
-        let (version, id) = first.texts();
-        let row = ChunkRow::of_text(first.hash, id, version, buffer);
+        let row = first.row(buffer);
         if first.has_line {
-            self.push_line(&row, true);
+            self.push_line(&row);
         } else {
             self.push_record(&row);
         }
@@ -109,25 +109,21 @@ impl IndexedChunks {
     pub(super) fn absorb(&mut self, newer: &Self) {
         let records = newer.chunks.records.iter().flat_map(|chunk| chunk.rows());
         records.for_each(|row| self.push_record(&row));
-        for chunk in &newer.chunks.lines {
-            chunk
-                .lines
-                .rows()
-                .for_each(|row| self.push_line(&row, chunk.are_records));
-        }
+        let lines = newer.chunks.lines.iter();
+        (lines.flat_map(|chunk| chunk.lines.rows())).for_each(|row| self.push_line(&row));
     }
 
     #[inline]
-    fn push_line(&mut self, row: &ChunkRow<'_>, is_record: bool) {
-        if let Some(full) = self.chunks.push_line(row, is_record)
-            && is_record
+    fn push_line(&mut self, row: &ChunkRow<'_>) {
+        if let Some(full) = self.chunks.push_line(row)
+            && row.is_first
         {
             let rows = full * CHUNK_ROWS..(full + 1) * CHUNK_ROWS;
             rows.for_each(|row| self.index_row(IN_LINES | row as u32));
         }
     }
 
-    fn push_record(&mut self, row: &ChunkRow<'_>) {
+    pub(super) fn push_record(&mut self, row: &ChunkRow<'_>) {
         let number = self.chunks.push_record(row);
         if self.indexed_rows(row.hash).count() < NARROW_ROWS_MAX {
             self.index_row(number);

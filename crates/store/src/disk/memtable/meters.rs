@@ -14,6 +14,7 @@ use std::ops::Bound;
 use super::excerpt::{Content, Excerpt, Readings};
 use super::few::FewReadings;
 use super::indexed::IndexedChunks;
+use crate::disk::chunk::ChunkRow;
 use crate::disk::chunk::record::{Change, FirstVersion, StagedChange};
 use crate::disk::chunk::stored_record::StoredRecord;
 use headcount_model::{ErasedTenants, ItemHash, MeterPageQuery, TenantName, TenantSpan};
@@ -134,6 +135,11 @@ impl Meters {
             }),
             None => writer.update(|own, buffer| own.add_versions(change, buffer)),
         }
+    }
+
+    /// Adds a row to the records.
+    pub(crate) fn keep_row(&mut self, tenant: &TenantName, row: &ChunkRow<'_>) {
+        self.writer(tenant).update(|own, _| own.push_record(row));
     }
 
     fn writer<'m>(&'m mut self, tenant: &'m TenantName) -> TenantWriter<'m> {

@@ -20,7 +20,7 @@ use crate::state::tenants::Tenants;
 use crate::util::hash::{fold, random};
 use crate::util::hash_index::{self, HashIndex, TOUCHED_AT_ONCE};
 use crate::{KEY_BYTES, Key};
-use headcount_model::{GroupName, ItemHash, Partitioning};
+use headcount_model::{GroupName, ItemHash};
 use ledger::Ledger;
 use meters::Meters;
 use sorting::sort_keys;
@@ -48,10 +48,10 @@ pub(crate) struct Memtable {
 
 impl Memtable {
     /// Makes a memtable that holds `keys` keys and `tenants` tenants before it grows.
-    pub(crate) fn with_capacity(keys: usize, tenants: usize, partitioning: Partitioning) -> Self {
+    pub(crate) fn with_capacity(keys: usize, tenants: usize) -> Self {
         Self {
             keys: KeySet::with_capacity(keys),
-            tenants: Tenants::with_capacity(tenants, partitioning),
+            tenants: Tenants::with_capacity(tenants),
             ledger: Ledger::default(),
             meters: Meters::default(),
         }
@@ -62,7 +62,7 @@ impl Memtable {
     /// locks readers out: 2 ms per MB on a virtual machine.
     pub(crate) fn successor(&self, options: &DiskOptions) -> Self {
         let (keys, tenants) = (options.memtable_keys_max(), &self.tenants);
-        let mut next = Self::with_capacity(keys, tenants.len(), tenants.partitioning());
+        let mut next = Self::with_capacity(keys, tenants.len());
         if self.is_busy(options) {
             next.keys.index.populate();
             next.tenants.populate();
@@ -85,7 +85,7 @@ impl Memtable {
     /// The number of its keys in a group.
     pub(crate) fn count(&self, group: &GroupName) -> u64 {
         let number = self.tenants.number(group.as_str());
-        number.map_or(0, |number| self.tenants.counts_of(number).iter().sum())
+        number.map_or(0, |number| self.tenants.count_of(number))
     }
 
     /// Memory of the memtable in bytes.
@@ -110,8 +110,7 @@ impl Memtable {
         let number = known.unwrap_or_else(|| tenants.add(group.clone()));
         let is_new = self.keys.insert(Key::new(number, hash));
         if is_new {
-            let of_tenant = tenants.partitioning().of_tenant(group.as_str());
-            tenants.count(number, of_tenant.of(hash), 1);
+            tenants.count(number, 1);
         }
         is_new
     }

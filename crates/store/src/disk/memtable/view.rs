@@ -12,7 +12,7 @@ use hashbrown::HashMap;
 use super::SharedMemtable;
 use super::sorting::sort_keys;
 use crate::disk::run::block::DecodedKeys;
-use crate::{GroupCounts, Key};
+use crate::{GroupCount, Key};
 use headcount_model::GroupName;
 
 /// Names or keys that are read under one lock: a few milliseconds at worst.
@@ -91,7 +91,7 @@ impl MemtableView {
     }
 
     /// The first `limit` groups for which `is_before` is false, ascending.
-    pub(crate) fn list(&self, is_before: impl Fn(&str) -> bool, limit: usize) -> Vec<GroupCounts> {
+    pub(crate) fn list(&self, is_before: impl Fn(&str) -> bool, limit: usize) -> Vec<GroupCount> {
         let mut least = BinaryHeap::new();
         // If names came in descending order, each would evict an entry of the heap. With slices in
         // bit-reversed (van der Corput) order, only the names of a few slices do.
@@ -104,20 +104,15 @@ impl MemtableView {
         let least = least.into_sorted_vec();
         let places: HashMap<_, usize> = least.iter().map(|(_, number)| *number).zip(0..).collect();
         let present = self.memtable.read();
-        let (later, partitioning) = (
-            self.keys..present.keys.len(),
-            present.tenants.partitioning(),
-        );
-        let counted = |(name, number)| (name, present.tenants.counts_of(number).into());
-        let mut listed: Vec<GroupCounts> = least.into_iter().map(counted).collect();
+        let later = self.keys..present.keys.len();
+        let counted = |(name, number)| (name, present.tenants.count_of(number));
+        let mut listed: Vec<GroupCount> = least.into_iter().map(counted).collect();
         drop(present);
         // The counts include the keys of later commits, so subtract those keys.
         for slice in slices(later) {
             for key in &self.memtable.read().keys.as_slice()[slice] {
                 if let Some(place) = places.get(&key.tenant()) {
-                    let (name, counts) = &mut listed[*place];
-                    let partition = partitioning.of_tenant(name.as_str()).of(&key.hash());
-                    counts[usize::from(partition.0)] -= 1;
+                    listed[*place].1 -= 1;
                 }
             }
         }
@@ -135,17 +130,12 @@ fn slices(all: Range<usize>) -> impl Iterator<Item = Range<usize>> {
 mod tests {
     use super::*;
     use crate::disk::memtable::Memtable;
+    use headcount_model::ItemHash;
     use headcount_model::TenantRange;
-    use headcount_model::{ItemHash, Partitioning};
 
     #[test]
     fn a_view_of_several_slices_shows_nothing_that_was_added_later() {
-        let partitioning = Partitioning::new(4).expect("valid");
-        let memtable = Arc::new(SharedMemtable::new(Memtable::with_capacity(
-            0,
-            0,
-            partitioning,
-        )));
+        let memtable = Arc::new(SharedMemtable::new(Memtable::with_capacity(0, 0)));
         let add = |tenants: usize, id| {
             let hash = ItemHash::of_id(id);
             for tenant in 0..tenants {

@@ -3,6 +3,7 @@
 //! Invariant: measures that add take lines (signed entries) of both signs, which cancel in the
 //! sum. The other measures take only live lines.
 
+use super::backlog::SharedVisit;
 use super::groups::{Addend, Groups};
 use super::query::{Query, Row};
 use super::scanner::{Access, Scanner};
@@ -10,17 +11,21 @@ use super::work::Stop;
 use crate::disk::chunk::Kind;
 use crate::disk::chunk::projection::Projection;
 use crate::disk::chunk::summary::SummaryRange;
+use crate::disk::totals::slice::{Slice, SliceRow};
 use headcount_model::{
-    Aggregate, Cell, Digest, GroupKey, METER_CELLS_MAX, TenantCells, TenantName,
+    Aggregate, Cell, Digest, GroupCells, GroupKey, METER_CELLS_MAX, TenantCells, TenantName,
 };
 
 /// The group limit of an extra pass, needed when cancelled groups took up the previous pass's
 /// slots.
 const PASS_GROUPS_MAX: usize = 10_000;
+/// The most scans of a page. If corrections have emptied so many groups that it is still short, a
+/// merge fills it: that costs several scans, but meets no cancelled group.
+const SCANS_MAX: usize = 3;
 
 /// What a row contributes to its bucket.
 #[inline]
-fn cell_of(aggregate: Aggregate, rows: &Projection, at: usize) -> Cell {
+pub(super) fn cell_of(aggregate: Aggregate, rows: &Projection, at: usize) -> Cell {
     // A summary's digests have their signs already.
     let is_negated = rows.kind == Kind::Line && rows.counts[at] < 0;
     Some(match aggregate {
@@ -35,7 +40,12 @@ fn cell_of(aggregate: Aggregate, rows: &Projection, at: usize) -> Cell {
 
 /// Adds rows to their groups. They are added up by their codes first, so that a row costs no search
 /// for its group.
-fn add_rows(query: &Query<'_>, projection: &Projection, rows: &[Row], groups: &mut Groups) {
+pub(super) fn add_rows(
+    query: &Query<'_>,
+    projection: &Projection,
+    rows: &[Row],
+    groups: &mut Groups,
+) {
     let (aggregate, (codes, bound)) = (groups.aggregate, query.group_codes(projection, rows));
     if bound > rows.len() {
         // The codes hardly repeat.
@@ -78,6 +88,31 @@ fn add_rows(query: &Query<'_>, projection: &Projection, rows: &[Row], groups: &m
     subtotals.into_iter().flatten().for_each(flush);
 }
 
+/// Removes the rows whose groups are on other pages, and adds them to the tenant's buckets alone.
+/// That mostly takes one comparison, where grouping takes a hash lookup for each further dimension.
+fn remove_other_pages(
+    query: &Query<'_>,
+    projection: &Projection,
+    rows: &mut Vec<Row>,
+    groups: &mut Groups,
+) {
+    let [after, last] = groups.bounds();
+    if after.is_none() && last.is_none() {
+        return;
+    }
+    rows.retain(|&Row { at, bucket }| {
+        let compare =
+            |key: &GroupKey| (query.group_of(projection, at)).cmp(key.iter().map(String::as_str));
+        let is_on_page = after.as_ref().is_none_or(|after| compare(after).is_gt())
+            && last.as_ref().is_none_or(|last| compare(last).is_le());
+        if !is_on_page {
+            let cell = cell_of(groups.aggregate, projection, at);
+            groups.buckets[bucket] = groups.aggregate.merge(groups.buckets[bucket], cell);
+        }
+        is_on_page
+    });
+}
+
 /// A summary has digests only of all its groups together.
 fn digest_access(query: &Query<'_>, range: SummaryRange) -> Access {
     if range.has_digests && query.wanted.names.is_empty() {
@@ -87,6 +122,57 @@ fn digest_access(query: &Query<'_>, range: SummaryRange) -> Access {
     }
 }
 
+/// Visits the lines and summaries that the query's measure needs.
+pub(super) fn scan(
+    scanner: &mut Scanner<'_>,
+    tenant: &TenantName,
+    visit: SharedVisit<'_>,
+) -> Result<(), Stop> {
+    let query = scanner.query;
+    match query.asked.aggregate {
+        // A distinct count only finds its groups here.
+        Aggregate::Distinct if query.asked.by.is_empty() => Ok(()),
+        Aggregate::Digest => scanner.scan_shared(
+            tenant,
+            &query.times_ms,
+            &|range, _| digest_access(query, range),
+            visit,
+        ),
+        Aggregate::Sum | Aggregate::Count | Aggregate::Distinct => {
+            scanner.scan_shared(tenant, &query.times_ms, &|_, _| Access::Summary, visit)
+        }
+        Aggregate::Max => scanner.scan_live(tenant, Access::Summary, visit),
+        Aggregate::Latest => scanner.scan_live(tenant, Access::Lines, visit),
+    }
+}
+
+/// Adds the tenant's lines to `slice`, and returns the tenant's buckets. `bytes_max` gets the
+/// slice's size after each chunk, and returns the size that it may keep.
+pub(super) fn fill_slice(
+    scanner: &mut Scanner<'_>,
+    tenant: &TenantName,
+    slice: &mut Slice,
+    bytes_max: &(dyn Fn(usize) -> Result<usize, Stop> + Sync),
+) -> Result<Vec<Cell>, Stop> {
+    let (query, aggregate) = (scanner.query, scanner.query.asked.aggregate);
+    let (mut buckets, mut key) = (vec![None; query.asked.period.buckets()], String::new());
+    scan(scanner, tenant, &mut |from, rows| {
+        for Row { at, bucket } in rows {
+            let cell = cell_of(aggregate, from, at);
+            buckets[bucket] = aggregate.merge(buckets[bucket], cell);
+            slice.add(&SliceRow {
+                group: query.key_of(from, at, &mut key),
+                bucket,
+                count: from.counts[at],
+                cell,
+            });
+        }
+        slice.shrink_to(bytes_max(slice.bytes())?);
+        Ok(())
+    })?;
+    Ok(buckets)
+}
+
 /// Reads a tenant's buckets, and up to `groups_max` of its groups with keys above `after`.
 pub(super) fn read(
     scanner: &mut Scanner<'_>,
@@ -94,28 +180,23 @@ pub(super) fn read(
     mut after: Option<GroupKey>,
     groups_max: usize,
 ) -> Result<TenantCells, Stop> {
-    let (query, mut found, mut held_max) = (scanner.query, Vec::new(), groups_max);
+    let (query, mut found, mut held_max) = (scanner.query, GroupCells::default(), groups_max);
+    let mut scans = 0;
     loop {
         let mut groups = Groups::new(query.asked, after.as_ref(), held_max);
-        let add = &mut |projection: &Projection, rows: Vec<Row>| {
+        let add = &mut |projection: &Projection, mut rows: Vec<Row>| {
+            if query.asked.by.len() > 1 {
+                remove_other_pages(query, projection, &mut rows, &mut groups);
+            }
             add_rows(query, projection, &rows, &mut groups);
             Ok(())
         };
-        match query.asked.aggregate {
-            // A distinct count only finds its groups here.
-            Aggregate::Distinct if query.asked.by.is_empty() => Ok(()),
-            Aggregate::Digest => scanner.scan(
-                tenant,
-                &query.times_ms,
-                &|range, _| digest_access(query, range),
-                add,
-            ),
-            Aggregate::Sum | Aggregate::Count | Aggregate::Distinct => {
-                scanner.scan(tenant, &query.times_ms, &|_, _| Access::Summary, add)
-            }
-            Aggregate::Max => scanner.scan_live(tenant, Access::Summary, add),
-            Aggregate::Latest => scanner.scan_live(tenant, Access::Lines, add),
-        }?;
+        if scans < SCANS_MAX {
+            scans += 1;
+            scan(scanner, tenant, add)?;
+        } else {
+            scanner.merge(tenant, &query.times_ms, add)?;
+        }
         after = groups.drain_into(&mut found);
         if after.is_none() || found.len() >= groups_max {
             found.truncate(groups_max);
@@ -126,5 +207,38 @@ pub(super) fn read(
             });
         }
         held_max = PASS_GROUPS_MAX.min(METER_CELLS_MAX / query.asked.period.buckets());
+        held_max = held_max.max(groups_max - found.len());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::disk::chunk::{Chunk, ChunkRow, NO_HASH};
+    use headcount_model::{Decimal, MeterPageQuery, Version};
+
+    #[test]
+    fn rows_of_other_pages_reach_the_buckets_without_being_grouped() {
+        let mut lines = Chunk::default();
+        for number in 0..100 {
+            let (d, e) = ((number / 10).to_string(), (number % 10).to_string());
+            let values = &mut [("a", Decimal::from(1_i64))];
+            let version = Version::new((0, 1), values, &mut [("d", d), ("e", e)]).expect("valid");
+            lines.push(&ChunkRow::new(NO_HASH, "", &version, &mut Vec::new()));
+        }
+        let asked = MeterPageQuery::sums("a", &["d", "e"].map(String::from), &BTreeMap::new());
+        let (query, after) = (Query::new(&asked), vec!["4".to_owned(), "7".to_owned()]);
+        let lines = query.wanted.project(&lines, Kind::Line);
+        let mut groups = Groups::new(&asked, Some(&after), 4);
+        // The first visit evicts groups, which gives the second one an upper bound too.
+        for grouped in [48..100, 48..52] {
+            let mut rows = query.rows_within(&lines, &query.times_ms);
+            remove_other_pages(&query, &lines, &mut rows, &mut groups);
+            assert!(rows.iter().map(|row| row.at).eq(grouped));
+            add_rows(&query, &lines, &rows, &mut groups);
+        }
+        assert_eq!(groups.buckets, [Some((0, Decimal::from(200_i64)))]);
     }
 }

@@ -11,9 +11,11 @@ use std::sync::Arc;
 
 use super::edges::{CommitView, edges};
 use super::lookup::{RecordLookup, may_have};
-use super::page::{Cached, Listed};
+use super::page::{Cached, Sources};
 use super::query::Query;
-use super::scanner::{Scanner, intersection};
+use super::read_ahead::LaterPage;
+use super::scanner::intersection;
+use super::tenant_list::{TenantList, next_tenant};
 use super::work::{GivesUp, Stop, Work};
 use super::{list, page};
 use crate::disk::chunk::record::Record;
@@ -21,16 +23,16 @@ use crate::disk::chunk::stored_record::StoredRecord;
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::memtable::meters::Meters;
 use crate::disk::run::Run;
-use crate::disk::run::row::SEPARATOR;
 use crate::disk::run::row_merge::{RowBuffer, RowMerge};
-use crate::disk::run::section::{Section, past, shape_count, tenant_of};
+use crate::disk::run::section::SEPARATOR;
+use crate::disk::run::section::Section;
 use crate::disk::totals::cache::TotalsCache;
+use crate::disk::totals::pagings::Paging;
 use crate::disk::totals::{Request, Seeding, SeedingPermit, TableSnapshot};
 use crate::{CommittedState, StoreError};
 use headcount_model::{
     BY_ID_BYTES_MAX, Decimal, ErasedTenants, Horizon, ItemHash, METER_NAMES_MAX, MeterAnswer,
-    MeterPage, MeterPageQuery, MeterQuestion, PageEnd, Scope, TenantName, TenantSpan, Versions,
-    names_in,
+    MeterPage, MeterPageQuery, MeterQuestion, Scope, TenantName, TenantSpan, Versions, names_in,
 };
 
 /// Collecting this many groups by a scan costs about as much as seeding their table.
@@ -38,8 +40,6 @@ const LARGE_PAGE_GROUPS: usize = 5_000;
 /// The most ids, and the most rows, of a [quick](Begun::finish_quickly) answer.
 const QUICK_IDS_MAX: usize = 128;
 const QUICK_ROWS_MAX: u64 = 2_048;
-/// The most lines of a [small](Listed::is_small) tenant. Tests have both kinds.
-const SMALL_LINES_MAX: u64 = if cfg!(test) { 8 } else { 64 };
 
 /// A query in progress, with the data that it has taken from the memtables.
 pub(crate) struct Begun {
@@ -52,12 +52,13 @@ pub(crate) struct Begun {
     /// The memtables' part of the requested ids' records.
     records: BTreeMap<ItemHash, StoredRecord>,
     ids: u64,
-    /// The threads that read a page of many tenants; 0 for the calling thread.
+    /// The threads that read a page; 0 for the calling thread.
     pub(crate) threads: usize,
     cache: Option<Arc<TotalsCache>>,
     /// The running totals for the scopes of one tenant, or for the tenants of a page.
     scope_snapshots: Vec<TableSnapshot>,
     page_snapshots: BTreeMap<TenantName, TableSnapshot>,
+    paging: Option<Arc<Paging>>,
 }
 
 impl Begun {
@@ -74,6 +75,7 @@ impl Begun {
             cache: None,
             scope_snapshots: Vec::new(),
             page_snapshots: BTreeMap::new(),
+            paging: None,
         }
     }
 
@@ -166,6 +168,8 @@ impl Begun {
                 }
             }
         }
+        let has_table = |tenant: &_| self.page_snapshots.contains_key(tenant);
+        self.paging = (self.question.page()).and_then(|it| cache.pagings.resume(it, has_table));
         self.cache = Some(Arc::clone(cache));
     }
 
@@ -283,7 +287,11 @@ impl Begun {
                     .is_some_and(SeedingPermit::may_outlast_caller)
         };
         let gives_up = |rows| gives_up(rows) && !must_finish();
-        let found = self.read(runs, &Work::new(&gives_up), permit.as_ref());
+        let mut work = Work::new(&gives_up);
+        if self.question.page().is_some() && self.question.tenant().is_some() {
+            work.threads = self.threads;
+        }
+        let found = self.read(runs, &work, permit.as_ref());
         self.cache.iter().for_each(|cache| cache.reclaim());
         match found {
             Ok(found) => Ok(Some(found)),
@@ -341,22 +349,29 @@ impl Begun {
         work: &Work<'_>,
         commit: Option<CommitView<'_>>,
     ) -> Result<MeterPage, Stop> {
-        let (tenants, query) = (self.tenants(asked, runs, work)?, Query::new(asked));
-        let end = self.complete_to.clone().map(PageEnd::after);
+        let (memory, last) = (
+            self.shape_rows(Some(&asked.meter)),
+            self.complete_to.as_ref(),
+        );
+        let shapes = RowMerge::sparse(runs, &memory);
+        let tenants = TenantList::new(asked, shapes, &self.erased, last, work);
+        let later = commit.zip(self.paging.as_deref());
+        let later = later.and_then(|(commit, paging)| LaterPage::new(commit, paging, asked));
         let cached = commit.zip(Request::of_page(asked));
         let cached = cached.map(|(commit, request)| Cached {
             commit,
             request,
             snapshots: &self.page_snapshots,
         });
-        let scanner = || Scanner::new(&query, runs, &self.memory, work);
-        page::read(
-            asked,
-            (&tenants, end),
-            self.threads,
-            cached.as_ref(),
-            scanner,
-        )
+        let from = Sources {
+            query: &Query::new(asked),
+            runs,
+            memory: &self.memory,
+            work,
+            cached,
+            later,
+        };
+        page::read(&from, tenants, self.threads)
     }
 
     fn add_ids(
@@ -438,76 +453,12 @@ impl Begun {
         }
         Ok(())
     }
-
-    /// The tenants of a page, and the next one if there is any.
-    fn tenants(
-        &self,
-        asked: &MeterPageQuery,
-        runs: &[Arc<Run>],
-        work: &Work<'_>,
-    ) -> Result<Vec<Listed>, Stop> {
-        let memory = self.shape_rows(Some(&asked.meter));
-        let mut shapes = RowMerge::sparse(runs, &memory);
-        let (mut tenants, (tenants_max, _)) = (Vec::new(), asked.limits());
-        for span in &asked.tenants {
-            let start = asked.start_in(span).as_bytes();
-            shapes.seek(&[&[Section::Shapes as u8], start].concat())?;
-            while let Some(tenant) =
-                next_tenant(&shapes)?.filter(|tenant| span.has(tenant.as_str()))
-            {
-                work.count(1)?;
-                if tenants.len() > tenants_max
-                    || self.complete_to.as_ref().is_some_and(|last| tenant > *last)
-                {
-                    break;
-                }
-                let lines = count_lines(&mut shapes, &tenant, &asked.meter)?;
-                let has_meter = lines > 0 && !self.erased.hides(&tenant);
-                let after = asked
-                    .after
-                    .as_ref()
-                    .filter(|cursor| cursor.tenant == tenant);
-                if has_meter && after.is_none_or(|end| end.group.is_some()) {
-                    let is_small = lines <= SMALL_LINES_MAX && self.question.tenant().is_none();
-                    tenants.push(Listed { tenant, is_small });
-                }
-            }
-        }
-        Ok(tenants)
-    }
 }
 
 /// Whether no run has lines within `times`.
 fn is_in_memory(times: &Range<u64>, runs: &[Arc<Run>]) -> bool {
     let mut dated = runs.iter().filter(|run| run.may_have_lines(times));
     dated.all(|run| intersection(times, &run.rows.times_ms()).is_empty())
-}
-
-/// Counts a tenant's lines of a meter until they exceed [`SMALL_LINES_MAX`], and moves past the
-/// tenant's shapes.
-fn count_lines(
-    shapes: &mut RowMerge<'_>,
-    tenant: &TenantName,
-    meter: &str,
-) -> Result<u64, StoreError> {
-    let (mut prefix, mut lines) = (Section::Shapes.prefix(&[tenant.as_str(), meter]), 0);
-    shapes.seek(&prefix)?;
-    while let Some((_, count)) = shapes.within(&prefix).filter(|_| lines <= SMALL_LINES_MAX) {
-        lines += shape_count(count)
-            .ok_or_else(|| shapes.bad_row())?
-            .unsigned_abs();
-        shapes.advance()?;
-    }
-    prefix.truncate(prefix.len() - meter.len() - 1);
-    shapes.seek(&past(prefix)).map(|()| lines)
-}
-
-/// The tenant of the current row, if it is a shape row.
-fn next_tenant(shapes: &RowMerge<'_>) -> Result<Option<TenantName>, StoreError> {
-    let key = shapes.row().filter(|(key, _)| Section::Shapes.has(key));
-    let name = |(key, _)| TenantName::new(str::from_utf8(tenant_of(key)).ok()?).ok();
-    key.map(|row| name(row).ok_or_else(|| shapes.bad_row()))
-        .transpose()
 }
 
 /// Adds the meter and dimension names from a shape's key, given without its tenant prefix. Returns

@@ -6,9 +6,14 @@
 //! A range (the lines of one summary) ends at the first quarter-hour boundary after
 //! [`RANGE_LINES_MIN`] lines. So a busy tenant has a summary per quarter-hour, and a period in
 //! any time zone can be summed from summaries alone. A tenant with fewer lines has no summary.
+//!
+//! A *small* tenant has at most [`SMALL_ROWS_MAX`] rows. It shares a chunk with its neighbours, and
+//! needs no pointers.
 
+use super::pointer_writer::PointerWriter;
 use crate::StoreError;
 use crate::disk::chunk::codec::Encoder;
+use crate::disk::chunk::sharers::{SHARED_ROWS_MAX, Sharers};
 use crate::disk::chunk::summary::{RANGE_LINES_MIN, Summary};
 use crate::disk::chunk::{Chunk, ChunkRow, Kind, SortKey};
 use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
@@ -19,6 +24,8 @@ use headcount_model::{GroupName, ItemHash, Quarter, TenantName};
 const RECORDS_MAX: usize = 128;
 /// The row count at which a chunk of lines or summaries is full.
 const LINES_MAX: usize = 512;
+/// The most rows of a small tenant. A lookup hashes all their ids. Tests reach both sizes.
+const SMALL_ROWS_MAX: usize = if cfg!(test) { 8 } else { 32 };
 /// The bytes of texts and amounts at which a chunk ends.
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 /// A tenant's summaries are buffered until all its lines are written. Each time the buffer grows by
@@ -49,7 +56,7 @@ impl OpenChunk {
     fn is_full(&self) -> bool {
         let rows_max = match self.kind {
             Kind::Record => RECORDS_MAX,
-            Kind::Line | Kind::Summary => LINES_MAX,
+            Kind::Line | Kind::Summary | Kind::Pointer => LINES_MAX,
         };
         self.chunk.len() >= rows_max || self.chunk.content_bytes() >= CHUNK_BYTES_MAX
     }
@@ -68,7 +75,9 @@ impl OpenChunk {
         if let Some(range) = range {
             range.add(&split);
         }
-        let stored = StoredChunk::encode(tenant.as_str(), self.kind, &split, bounds, encoder);
+        let stored = StoredChunk::new(tenant, self.kind, bounds, |out| {
+            encoder.encode(&split, self.kind, out)
+        });
         drop(split);
         self.chunk.clear();
         stored
@@ -84,14 +93,27 @@ pub(crate) struct ChunkWriter<'w> {
     summaries: OpenChunk,
     waiting: Vec<StoredChunk>,
     waiting_bytes: usize,
+    pointers: Option<PointerWriter>,
+    /// The rows of the small tenants that are not written yet.
+    shared: Chunk,
+    sharers: Sharers,
+    hashes: Vec<ItemHash>,
     /// The signed number of values in the lines written so far.
-    pub(super) values: i64,
+    values: i64,
 }
 
 impl<'w> ChunkWriter<'w> {
-    /// Begins the section of records or of lines.
-    pub(crate) fn new(output: &'w mut RunWriter, kind: Kind) -> Self {
+    /// Begins the section of records or of lines. Only lines have `pointers`.
+    pub(super) fn new(
+        output: &'w mut RunWriter,
+        kind: Kind,
+        pointers: Option<PointerWriter>,
+    ) -> Self {
         Self {
+            pointers,
+            shared: Chunk::default(),
+            sharers: Sharers::new(),
+            hashes: Vec::new(),
             output,
             encoder: Encoder::default(),
             rows: OpenChunk::new(kind),
@@ -127,10 +149,12 @@ impl<'w> ChunkWriter<'w> {
         Ok(())
     }
 
-    /// Writes the tenant's remaining rows, then its summaries.
+    /// Writes the tenant's remaining rows, then its summaries and pointers.
     pub(crate) fn end_tenant(&mut self, tenant: &TenantName) -> Result<(), StoreError> {
         if self.rows.chunk.is_empty() {
             return Ok(());
+        } else if self.rows.after.is_none() && self.rows.chunk.len() <= SMALL_ROWS_MAX {
+            return self.share_rows(tenant);
         }
         self.write_rows(tenant, true)?;
         if self.range.lines() > 0 {
@@ -141,20 +165,59 @@ impl<'w> ChunkWriter<'w> {
             }
             self.waiting_bytes = 0;
         }
+        (self.pointers.as_mut()).map_or(Ok(()), |pointers| pointers.end_tenant(tenant, self.output))
+    }
+
+    /// Ends the section. Returns the signed number of values in its lines.
+    pub(crate) fn finish(mut self) -> Result<i64, StoreError> {
+        self.write_shared().map(|()| self.values)
+    }
+
+    /// Moves the open chunk, which has all rows of `tenant`, into the shared one.
+    fn share_rows(&mut self, tenant: &TenantName) -> Result<(), StoreError> {
+        self.note_rows(tenant);
+        let start = self.shared.len();
+        (self.rows.chunk.rows()).for_each(|row| self.shared.push(&row));
+        self.rows.chunk.clear();
+        self.sharers
+            .push((tenant.clone(), start..self.shared.len()));
+        if self.shared.len() >= SHARED_ROWS_MAX || self.shared.content_bytes() >= CHUNK_BYTES_MAX {
+            self.write_shared()?;
+        }
         Ok(())
     }
 
-    fn write_rows(&mut self, tenant: &TenantName, is_last: bool) -> Result<(), StoreError> {
-        let (chunk, mut range) = (&self.rows.chunk, None);
+    fn write_shared(&mut self) -> Result<(), StoreError> {
+        let (kind, encoder) = (self.rows.kind, &mut self.encoder);
+        let stored = StoredChunk::shared(&self.sharers, kind, &self.shared.split(), encoder);
+        self.shared.clear();
+        self.sharers.clear();
+        stored.map_or(Ok(()), |stored| self.output.push_chunk(&stored))
+    }
+
+    /// Adds the ids of the open chunk's versions to the run's filter, and its times to the index.
+    fn note_rows(&mut self, tenant: &TenantName) {
+        let chunk = &self.rows.chunk;
+        self.hashes.clear();
         if self.rows.kind == Kind::Record {
-            let hashes = (0..chunk.len()).map(|at| chunk.key(Kind::Record, at).hash);
-            let ids = GroupName::of_reading_ids(tenant.tenant());
-            (self.output).push_to_filter(&ids, &Vec::<ItemHash>::from_iter(hashes));
+            (self.hashes).extend((0..chunk.len()).map(|at| chunk.key(Kind::Record, at).hash));
         } else {
+            (self.hashes).extend(chunk.first_versions().map(|key| key.hash));
             for at in [0, chunk.len() - 1] {
                 self.output.add_time(Quarter::of_ms(chunk.time_ms(at)));
             }
             self.values = self.values.wrapping_add(chunk.values());
+        }
+        let ids = GroupName::of_reading_ids(tenant.tenant());
+        self.output.push_to_filter(&ids, &self.hashes);
+    }
+
+    fn write_rows(&mut self, tenant: &TenantName, is_last: bool) -> Result<(), StoreError> {
+        self.write_shared()?;
+        self.note_rows(tenant);
+        let (chunk, mut range) = (&self.rows.chunk, None);
+        if let Some(pointers) = &mut self.pointers {
+            pointers.add(chunk)?;
             let is_only = is_last && self.rows.after.is_none();
             if !is_only || chunk.len() >= RANGE_LINES_MIN {
                 range = Some(&mut self.range);

@@ -2,9 +2,9 @@
 //!
 //! Invariant: the set exceeds its limit by at most one batch, and the scan stops there.
 //!
-//! Most values repeat, so a batch removes duplicates before anything is sorted. A short value is
-//! its own key there, and is hashed once per batch. A long value is hashed about once per chunk,
-//! because comparing its text would cost a second cache miss for each row.
+//! Most values repeat, so a batch removes duplicates by their texts before anything is hashed or
+//! sorted. Only a union with other partitions or batches needs the hashes. If there is none, the
+//! counts come straight from the batch.
 
 use hashbrown::HashSet;
 
@@ -12,68 +12,96 @@ use super::query::{Query, Row};
 use super::scanner::{Access, Scanner};
 use super::work::Stop;
 use crate::disk::chunk::projection::{Dimension, Projection};
-use headcount_model::{Fit, GroupKey, ItemHash, Member, TenantCells, TenantName};
+use crate::disk::totals::keys::Keys;
+use headcount_model::{
+    DISTINCT_PAIRS_MAX, Fit, ItemHash, Member, TenantCells, TenantName, ValueSet,
+};
 
-/// The most values of a batch: with one more chunk, they fit a table of 2^17 slots.
-const BATCH_VALUES_MAX: usize = 110_000;
-/// The longest value that a batch keeps as text.
-const SHORT_BYTES_MAX: usize = 15;
+/// The memory of a batch beside a set, and of one that may make the set needless.
+const BATCH_BYTES_MAX: usize = if cfg!(test) { 4 << 10 } else { 3 << 20 };
+const FIRST_BATCH_BYTES_MAX: usize = 5 * BATCH_BYTES_MAX;
+/// The members that are added to the set at once. Each addition moves all members of the set.
+const ADDED_MEMBERS_MIN: usize = if cfg!(test) { 300 } else { 100_000 };
 
-/// A bucket, and perhaps a group of the page.
-type Place = (u16, Option<u16>);
+/// A bucket in the upper half. The lower half is 0, or 1 plus the index of a group of the page.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Place(u32);
+
+impl Place {
+    #[inline]
+    fn new(bucket: usize, group: Option<usize>) -> Self {
+        Self((bucket as u32) << 16 | group.map_or(0, |index| index as u32 + 1))
+    }
+
+    fn bucket(self) -> usize {
+        (self.0 >> 16) as usize
+    }
+
+    fn group(self) -> Option<usize> {
+        usize::from(self.0 as u16).checked_sub(1)
+    }
+}
 
 /// The different occurrences of values that are not in the set yet.
 #[derive(Default)]
-struct Batch(HashSet<(Value, Place)>);
-
-/// A short text or a hash, padded. The last byte is the text's length, or 0 for a hash.
-type Value = [u8; SHORT_BYTES_MAX + 1];
-
-fn padded(bytes: &[u8], text_bytes: usize) -> Value {
-    let mut value = Value::default();
-    value[..bytes.len()].copy_from_slice(bytes);
-    value[SHORT_BYTES_MAX] = text_bytes as u8;
-    value
+struct Batch {
+    values: Keys,
+    /// Where each value occurred first. Without buckets and groups, that is its only place.
+    first_places: Vec<Place>,
+    /// The other occurrences, by the numbers of their values.
+    further: HashSet<(u32, Place)>,
 }
 
 impl Batch {
+    fn len(&self) -> usize {
+        self.first_places.len() + self.further.len()
+    }
+
+    fn bytes(&self) -> usize {
+        let first_places = self.first_places.capacity() * size_of::<Place>();
+        self.values.bytes() + first_places + self.further.allocation_size()
+    }
+
     /// Adds the values of some rows of a chunk.
     fn add(&mut self, values: &Dimension, rows: impl Iterator<Item = (usize, Place)>) {
         let mut last_places = vec![None; values.texts.len()];
-        let (mut new, mut long) = (Vec::with_capacity(values.texts.len()), Vec::new());
         for (at, place) in rows {
-            if last_places[values.codes[at]].replace(place) != Some(place) {
-                match values.text(at) {
-                    "" => {}
-                    text if text.len() > SHORT_BYTES_MAX => long.push((text, place)),
-                    text => new.push((padded(text.as_bytes(), text.len()), place)),
+            if last_places[values.codes[at]].replace(place) != Some(place)
+                && let text = values.text(at)
+                && !text.is_empty()
+            {
+                let value = self.values.number(text);
+                match self.first_places.get(value as usize) {
+                    None => self.first_places.push(place),
+                    Some(first) if *first == place => {}
+                    Some(_) => _ = self.further.insert((value, place)),
                 }
             }
         }
-        let hashes = ItemHash::of_ids(long.iter().map(|(text, _)| *text));
-        let hashed = hashes.iter().zip(long);
-        new.extend(hashed.map(|(hash, (_, place))| (padded(&hash.0, 0), place)));
-        self.0.extend(new);
     }
 
-    fn take_members(&mut self) -> Vec<Member> {
-        let texts = self
-            .0
-            .iter()
-            .map(|([text @ .., bytes], _)| &text[..usize::from(*bytes)]);
-        let texts = texts.filter(|text| !text.is_empty());
-        let texts = texts.map(|text| str::from_utf8(text).unwrap_or_default());
-        let mut hashes = ItemHash::of_ids(texts).into_iter();
-        let member = |(value, (bucket, group)): &(Value, Place)| {
-            let hash = match value[SHORT_BYTES_MAX] {
-                0 => ItemHash(*value.first_chunk()?),
-                _ => hashes.next()?,
-            };
-            Some(Member::new(hash, (*bucket).into(), group.map(usize::from)))
-        };
-        let members = self.0.iter().filter_map(member).collect();
-        self.0.clear();
-        members
+    fn occurrences(&self) -> impl Iterator<Item = (u32, Place)> {
+        let first = (0..).zip(self.first_places.iter().copied());
+        first.chain(self.further.iter().copied())
+    }
+
+    /// Moves the occurrences to `members`.
+    fn drain_into(&mut self, members: &mut Vec<Member>) {
+        let batch = std::mem::take(self);
+        let hashes = ItemHash::of_ids(batch.values.iter());
+        members.reserve_exact(batch.len());
+        for (value, place) in batch.occurrences() {
+            let hash = hashes[value as usize];
+            members.push(Member::new(hash, place.bucket(), place.group()));
+        }
+    }
+
+    /// The counts of a batch without groups.
+    fn counted(&self, buckets: usize) -> ValueSet {
+        let mut counts = vec![0; buckets];
+        (self.occurrences()).for_each(|(_, place)| counts[place.bucket()] += 1);
+        counts.push(self.values.len().into());
+        ValueSet::counted(&counts)
     }
 }
 
@@ -87,38 +115,64 @@ fn groups_of(
     let (codes, bound) = query.group_codes(lines, rows);
     let mut known = vec![None; bound];
     rows.iter().zip(codes).map(move |(row, code)| {
-        let compare = |(key, _): &(GroupKey, _)| {
-            key.iter()
-                .map(String::as_str)
-                .cmp(query.group_of(lines, row.at))
-        };
+        let compare = |key: &str| key.split('\0').cmp(query.group_of(lines, row.at));
         *known[code].get_or_insert_with(|| cells.groups.binary_search_by(compare).ok())
     })
 }
 
-/// Adds the tenant's values to `cells`, if the query counts any.
+/// Adds the tenant's values to `cells`, if the query counts any. If the query
+/// [allows counts](headcount_model::MeterPageQuery::allows_counts), more than `members_max` values
+/// make the read a long scan instead of ending it.
 pub(super) fn collect(
     scanner: &mut Scanner<'_>,
     tenant: &TenantName,
     cells: &mut TenantCells,
     members_max: usize,
 ) -> Result<Fit, Stop> {
-    let (query, mut batch, mut fit) = (scanner.query, Batch::default(), Fit::All);
+    let (query, work, mut fit) = (scanner.query, scanner.work, Fit::All);
     let Some(counted) = query.counted else {
         return Ok(fit);
     };
+    let (counts, buckets) = (query.asked.allows_counts(), query.asked.period.buckets());
+    let held_max = if counts {
+        DISTINCT_PAIRS_MAX
+    } else {
+        members_max
+    };
+    let (mut batch, mut members, mut is_first_batch) = (Batch::default(), Vec::new(), counts);
     let scanned = scanner.scan_live(tenant, Access::Lines, &mut |lines, rows| {
         let grouped = rows.iter().zip(groups_of(query, lines, &rows, cells));
-        let placed = grouped
-            .map(|(row, group)| (row.at, (row.bucket as u16, group.map(|index| index as u16))));
+        let placed = grouped.map(|(row, group)| (row.at, Place::new(row.bucket, group)));
         batch.add(&lines.dimensions[counted], placed);
-        if batch.0.len() > members_max.min(BATCH_VALUES_MAX) {
-            fit = fit.min(cells.add_values(&batch.take_members(), members_max));
+        if counts && batch.len() + members.len() + cells.values.members().len() > members_max {
+            work.require_long_scan()?;
         }
-        (fit > Fit::Nothing).then_some(()).ok_or(Stop::Overflow)
+        let bytes_max = if is_first_batch {
+            FIRST_BATCH_BYTES_MAX
+        } else {
+            BATCH_BYTES_MAX
+        };
+        if batch.len() > held_max || batch.bytes() > bytes_max {
+            batch.drain_into(&mut members);
+            is_first_batch = false;
+        }
+        if members.len() > held_max.min(ADDED_MEMBERS_MIN) {
+            fit = fit.min(cells.add_values(&std::mem::take(&mut members), held_max));
+        }
+        (fit > Fit::Nothing).ok_or(Stop::Overflow)
     });
     match scanned {
-        Err(Stop::Overflow) => Ok(Fit::Nothing),
-        scanned => scanned.map(|()| fit.min(cells.add_values(&batch.take_members(), members_max))),
+        Err(Stop::Overflow) => return Ok(Fit::Nothing),
+        scanned => scanned?,
     }
+    if is_first_batch {
+        cells.values = batch.counted(buckets);
+        return Ok(fit);
+    }
+    batch.drain_into(&mut members);
+    fit = fit.min(cells.add_values(&members, held_max));
+    if counts {
+        cells.values.count(buckets);
+    }
+    Ok(fit)
 }

@@ -13,7 +13,7 @@ use super::work::{Stop, Work};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::totals::cache::TotalsCache;
-use crate::disk::totals::table::{Table, Totals, key_of};
+use crate::disk::totals::table::{Table, Totals};
 use crate::disk::totals::{Scanned, SeedingPermit, TableSnapshot};
 use headcount_model::{MeterPageQuery, TenantName};
 
@@ -66,7 +66,7 @@ impl CommitView<'_> {
             // The largest part becomes the table, and so is not copied.
             parts.sort_by_key(|(_, rows)| rows.len());
             let (times, rows) = parts.pop().unwrap_or_default();
-            (covered, seed) = (times, Some(rows.counting(subject.counted)));
+            (covered, seed) = (times, Some(rows.counting(subject)));
         }
         let Some(table) = seed.as_ref().or(snapshot.table.as_deref()) else {
             return Ok(());
@@ -119,13 +119,13 @@ impl CommitView<'_> {
         let mut scanner = Scanner::new(&query, self.runs, self.memory, self.work);
         let (mut key, mut reserved) = (String::new(), None);
         for times in edges.iter().filter(|times| !times.is_empty()) {
-            scanner.scan(tenant, times, &|_, _| Access::Summary, &mut |from, rows| {
+            scanner.scan_shared(tenant, times, &|_, _| Access::Summary, &mut |from, rows| {
                 let (codes, bound) = query.group_codes(from, &rows);
                 let mut known = vec![(usize::MAX, 0); bound];
                 for (Row { at, bucket }, code) in rows.into_iter().zip(codes) {
-                    let (table, texts) = (&mut parts[bucket].1, query.group_of(from, at));
+                    let table = &mut parts[bucket].1;
                     if known[code].0 != bucket {
-                        known[code] = (bucket, table.row_of(key_of(&mut key, texts)));
+                        known[code] = (bucket, table.row_of(query.key_of(from, at, &mut key)));
                     }
                     let added = Totals::new(from.counts[at], from.signed_value(at));
                     table.add_at(known[code].1, added);
@@ -137,6 +137,7 @@ impl CommitView<'_> {
                 } else if bytes > UNRESERVED_BYTES_MAX && reserved.is_none() {
                     let permit = self.permit.ok_or(Stop::GaveUp)?;
                     reserved = Some(permit.try_reserve().ok_or(Stop::Overflow)?);
+                    self.cache.pagings.remove(|_| true);
                 }
                 Ok(())
             })?;

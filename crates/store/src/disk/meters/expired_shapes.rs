@@ -11,14 +11,14 @@ use hashbrown::HashMap;
 use crate::StoreError;
 use crate::disk::chunk::codec::Columns;
 use crate::disk::chunk::{Kind, SortKey};
-use crate::disk::meters::records::BLOCKS_AHEAD;
+use crate::disk::meters::merge::BLOCKS_AHEAD;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
 use crate::disk::run::section::{shape_keys, tenant_of};
 use headcount_model::{Horizon, TenantName};
 
 /// The key and the count of a shape row.
-pub(super) type Shape = (Vec<u8>, i64);
+pub(super) type ShapeRow = (Vec<u8>, i64);
 
 /// The most shapes of a batch: at most a few megabytes. Tests reach several batches.
 pub(super) const SHAPES_MAX: usize = if cfg!(test) { 5 } else { 4_096 };
@@ -45,7 +45,7 @@ impl<'r> ExpiredLines<'r> {
     /// whether it finished.
     pub(super) fn subtract_from(
         &mut self,
-        shapes: &mut [Shape],
+        shapes: &mut [ShapeRow],
         count_row: &mut dyn FnMut() -> Result<bool, StoreError>,
     ) -> Result<bool, StoreError> {
         let end_ms = self.horizon.ms();
@@ -74,7 +74,7 @@ impl<'r> ExpiredLines<'r> {
     }
 }
 
-fn subtract(shapes: &mut [Shape], tenant: &TenantName, counts: HashMap<&str, i64>) {
+fn subtract(shapes: &mut [ShapeRow], tenant: &TenantName, counts: HashMap<&str, i64>) {
     for (shape, count) in counts {
         for key in shape_keys(tenant.as_str(), shape) {
             if let Ok(at) = shapes.binary_search_by_key(&&key, |(key, _)| key) {

@@ -3,13 +3,15 @@
 //! Invariant: a fact keeps its id text only if the text matches its hash. Files store either the
 //! text or the hash, so a mismatch would corrupt their sort order.
 
+use std::ops::Range;
+
 use super::lookup::RecordLookup;
 use crate::StoreError;
 use crate::disk::chunk::record::{Change, Record};
 use crate::disk::chunk::stored_record::StoredRecord;
 use crate::disk::memtable::Memtable;
 use crate::disk::run::block::number;
-use headcount_model::{GroupName, Horizon, ItemHash, TenantName, Version, VersionParts};
+use headcount_model::{GroupName, Horizon, ItemHash, TenantName, Version};
 use headcount_runtime::workers::off_workers_if;
 
 /// A version of an id.
@@ -35,7 +37,10 @@ impl Fact<'_> {
     #[inline]
     pub(crate) fn has_expired(&self, horizon: Horizon) -> bool {
         !horizon.is_none()
-            && VersionParts::of(self.version).is_some_and(|parts| parts.time_ms < horizon.ms())
+            && self
+                .group
+                .parts()
+                .is_some_and(|parts| parts.time_ms < horizon.ms())
     }
 }
 
@@ -80,45 +85,51 @@ impl FactsOfId<'_> {
 }
 
 /// See the module documentation.
-pub(crate) struct Facts<'g>(Vec<(TenantName, Vec<Fact<'g>>)>);
+pub(crate) struct Facts<'g> {
+    all: Vec<Fact<'g>>,
+    /// Each tenant with its range of `all`, ascending.
+    tenants: Vec<(TenantName, Range<usize>)>,
+}
 
 impl<'g> Facts<'g> {
     pub(crate) fn new(readings: impl IntoIterator<Item = (&'g GroupName, ItemHash)>) -> Self {
-        let mut tenants = std::collections::BTreeMap::<&str, (TenantName, Vec<_>)>::new();
-        for (group, hash) in readings {
-            let (tenant, Some((version, id))) = (group.tenant(), group.reading_texts()) else {
-                continue;
-            };
-            // Fast path: a batch's groups are sorted, so the tenant is usually the last one.
-            let (_, facts) = match tenants.last_entry() {
-                Some(last) if *last.key() == tenant.as_str() => last.into_mut(),
-                _ => (tenants.entry(tenant.as_str())).or_insert((tenant.into(), Vec::new())),
-            };
-            facts.push(Fact {
+        let facts = readings.into_iter().filter_map(|(group, hash)| {
+            let (version, id) = group.reading_texts()?;
+            Some(Fact {
                 group,
                 hash,
                 version,
                 id: id.unwrap_or_default(),
-            });
-        }
-        let mut tenants = Vec::from_iter(tenants.into_values());
-        let named = tenants.iter().flat_map(|(_, facts)| facts);
-        let hashes = ItemHash::of_ids(named.map(|fact| fact.id).filter(|id| !id.is_empty()));
-        let named = tenants.iter_mut().flat_map(|(_, facts)| facts);
-        for (fact, hash) in named.filter(|fact| !fact.id.is_empty()).zip(hashes) {
-            if fact.hash != hash {
-                fact.id = "";
-            }
-        }
-        for (_, facts) in &mut tenants {
+            })
+        });
+        let mut all = Vec::from_iter(facts);
+        drop_other_ids(&mut all);
+        let tenant = |fact: &Fact<'g>| fact.group.tenant().as_str();
+        // A batch is sorted already, which takes one pass to find out.
+        all.sort_by_key(tenant);
+        let (mut tenants, mut end) = (Vec::new(), 0);
+        for facts in all.chunk_by_mut(|one, next| tenant(one) == tenant(next)) {
             facts.sort_by_key(|fact| number(fact.hash));
+            tenants.push((facts[0].group.tenant().into(), end..end + facts.len()));
+            end += facts.len();
         }
-        Self(tenants)
+        Self { all, tenants }
+    }
+
+    /// The tenants, ascending.
+    pub(crate) fn tenants(&self) -> impl Iterator<Item = &TenantName> {
+        self.tenants.iter().map(|(tenant, _)| tenant)
     }
 
     /// The facts grouped by id, ascending by tenant and hash.
     pub(crate) fn by_id(&self) -> impl Iterator<Item = FactsOfId<'_>> {
-        self.0.iter().flat_map(|(tenant, facts)| {
+        self.by_tenant().flatten()
+    }
+
+    /// Like [`Self::by_id`], for one of the [tenants](Self::tenants) after the other.
+    pub(crate) fn by_tenant(&self) -> impl Iterator<Item = impl Iterator<Item = FactsOfId<'_>>> {
+        self.tenants.iter().map(|(tenant, range)| {
+            let facts = &self.all[range.clone()];
             let ids = facts.chunk_by(|one, next| one.hash == next.hash);
             ids.map(move |all| FactsOfId {
                 tenant,
@@ -126,5 +137,18 @@ impl<'g> Facts<'g> {
                 all,
             })
         })
+    }
+}
+
+/// Drops each id text that does not match its hash.
+fn drop_other_ids(facts: &mut [Fact<'_>]) {
+    let is_unchecked =
+        |fact: &Fact<'_>| !fact.id.is_empty() && fact.group.id_hash() != Some(fact.hash);
+    let unchecked = Vec::from_iter(facts.iter_mut().filter(|fact| is_unchecked(fact)));
+    let hashes = ItemHash::of_ids(unchecked.iter().map(|fact| fact.id));
+    for (fact, hash) in unchecked.into_iter().zip(hashes) {
+        if fact.hash != hash {
+            fact.id = "";
+        }
     }
 }

@@ -2,10 +2,16 @@
 //!
 //! Invariant: a page seeks to the cursor and examines at most [`EXAMINED_MAX`] lines. So its cost
 //! depends only on the lines read, and a selective filter gives a short page.
+//!
+//! One id can have many pages of lines at one time. No seek leads into them, so each of those pages
+//! passes over them all, but sorts, cancels and builds only its own.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
 use std::sync::Arc;
 
-use super::merge::ChunkMerge;
+use super::merge::{ChunkMerge, MergedRows, cancel};
 use super::work::{Stop, Work};
 use crate::disk::chunk::{ChunkRow, Kind, SortKey, meters_of, names_of};
 use crate::disk::memtable::excerpt::Excerpt;
@@ -31,18 +37,16 @@ pub(super) fn page(
         .filter(|run| run.may_have_lines(&asked.times_ms));
     let mut merge = ChunkMerge::new(Kind::Line, runs, memory, BLOCKS_AHEAD);
     merge.seek(&asked.tenant, first_key(asked), order)?;
-    let (mut examined, mut bytes, mut found) = (0, 0, Vec::new());
-    while let Some((SortKey { time_ms, hash }, lines)) = merge.next()?
+    let (mut examined, mut bytes, mut buffer) = (0, 0, String::new());
+    while let Some((SortKey { time_ms, hash }, lines)) = merge.next_signed()?
         && asked.times_ms.contains(&time_ms)
     {
-        found.extend(lines.iter().filter_map(|line| entry_of(&line, asked)));
-        found.sort_by(|one, other| order.of(one.version.meters().cmp(other.version.meters())));
-        if let Some(after) = &asked.after
-            && (after.time_ms, after.hash) == (time_ms, hash)
-        {
-            found.retain(|entry| entry.key().compare(after, order).is_gt());
-        }
-        for entry in found.drain(..) {
+        let after = asked.after.as_ref();
+        let after = after.filter(|after| (after.time_ms, after.hash) == (time_ms, hash));
+        for line in listed(lines, asked, after) {
+            let Some(entry) = entry_of(&line, asked, &mut buffer) else {
+                continue;
+            };
             let is_full = page.entries.len() >= asked.limit || bytes >= asked.bytes_max;
             if let Some(last) = page.entries.last().filter(|_| is_full) {
                 page.end = Some(last.key());
@@ -80,28 +84,78 @@ fn first_key(asked: &ListOf) -> SortKey {
     }
 }
 
-/// The line as a list entry, if it matches the query's meters and filter.
-#[inline]
-fn entry_of(line: &ChunkRow<'_>, asked: &ListOf) -> Option<Entry> {
-    let is_asked = |meter: &str| asked.meters.contains(meter);
-    let passes = asked.filter.iter().all(|(name, wanted)| {
-        let mut dimensions = names_of(line.shape).zip(texts_in(line.texts));
-        wanted.contains(
-            dimensions
-                .find(|(other, _)| other == name)
-                .map_or("", |(_, text)| text),
-        )
-    });
-    if !passes {
-        return None;
+/// An entry's first meter. Of the entries with one id and time, the greatest rank is listed first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank<'m> {
+    Asc(Reverse<&'m str>),
+    Desc(&'m str),
+}
+
+impl<'m> Rank<'m> {
+    fn new(meter: &'m str, order: Order) -> Self {
+        match order {
+            Order::Asc => Self::Asc(Reverse(meter)),
+            Order::Desc => Self::Desc(meter),
+        }
     }
-    let version = if asked.meters.is_empty() {
-        line.version()
-    } else if meters_of(line.shape).any(is_asked) {
-        line.version().only_in(is_asked)?
-    } else {
-        return None;
+
+    /// `None` unless the line matches the query's meters and filter.
+    #[inline]
+    fn of(line: &ChunkRow<'m>, asked: &ListOf) -> Option<Self> {
+        let passes = asked.filter.iter().all(|(name, wanted)| {
+            let mut dimensions = names_of(line.shape).zip(texts_in(line.texts));
+            wanted.contains(
+                dimensions
+                    .find(|(other, _)| other == name)
+                    .map_or("", |(_, text)| text),
+            )
+        });
+        passes.then_some(())?;
+        let is_asked = |meter: &&str| asked.meters.is_empty() || asked.meters.contains(*meter);
+        let first = meters_of(line.shape).find(is_asked)?;
+        Some(Self::new(first, asked.order))
+    }
+}
+
+/// The matching live lines of one id and time, in the list's order. `after` is a cursor among them.
+fn listed<'m>(
+    lines: MergedRows<'m>,
+    asked: &ListOf,
+    after: Option<&EntryKey>,
+) -> impl Iterator<Item = ChunkRow<'m>> + use<'m> {
+    let is_ahead = |rank: Rank<'_>| {
+        after.is_none_or(|after| {
+            (after.meter.as_deref()).is_some_and(|meter| rank < Rank::new(meter, asked.order))
+        })
     };
+    let mut ranked = lines.iter().enumerate().filter_map(|(at, line)| {
+        let rank = Rank::of(&line, asked)?;
+        is_ahead(rank).then_some((rank, at))
+    });
+    // Nearly every id has one line at a time, which needs no heap.
+    let only = (lines.iter().len() == 1).then(|| ranked.next()).flatten();
+    let only = only.map(|(_, at)| lines.get(at));
+    let mut ranked: BinaryHeap<_> = ranked.collect();
+    let of_next_rank = move || {
+        let (rank, at) = ranked.pop()?;
+        // Lines that cancel each other have the same meters, and so the same rank.
+        let mut same = vec![lines.get(at)];
+        while let Some(next) = ranked.peek_mut().filter(|next| next.0 == rank) {
+            same.push(lines.get(PeekMut::pop(next).1));
+        }
+        if same.len() > 1 {
+            cancel(&mut same, |line| *line);
+        }
+        Some(same)
+    };
+    (only.into_iter()).chain(std::iter::from_fn(of_next_rank).flatten())
+}
+
+/// The line as a list entry, reduced to the query's meters.
+#[inline]
+fn entry_of(line: &ChunkRow<'_>, asked: &ListOf, buffer: &mut String) -> Option<Entry> {
+    let is_asked = |meter: &str| asked.meters.is_empty() || asked.meters.contains(meter);
+    let version = line.version_in(is_asked, buffer)?;
     Some(Entry {
         hash: line.hash,
         id: (!line.id.is_empty()).then(|| line.id.into()),

@@ -11,9 +11,11 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
+use super::backlog::SharedVisit;
 use super::query::Row;
-use super::scanner::{Access, Scanner, Visit};
+use super::scanner::{Access, Scanner};
 use super::work::Stop;
 use crate::disk::chunk::Kind;
 use crate::disk::chunk::projection::Projection;
@@ -36,7 +38,7 @@ fn fingerprint(lines: &Projection, at: usize) -> Fingerprint {
 
 /// The negative lines of a window, each with the number of lines that it has yet to cancel.
 #[derive(Default)]
-struct Negatives(BTreeMap<Fingerprint, Cell<u32>>);
+struct Negatives(BTreeMap<Fingerprint, AtomicU32>);
 
 impl Negatives {
     /// The times and values of the negative lines within `times`, ascending.
@@ -54,7 +56,9 @@ impl Negatives {
             return;
         };
         let suspect: Vec<_> = (self.within(*first..=*last).map(|(time_ms, _)| time_ms)).collect();
-        let take_one = |left: &Cell<u32>| left.replace(left.get().saturating_sub(1)) > 0;
+        let take_one = |left: &AtomicU32| {
+            (left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1))).is_ok()
+        };
         let is_cancelled = |at: usize| {
             suspect.binary_search(&lines.times_ms[at]).is_ok()
                 && self.0.get(&fingerprint(lines, at)).is_some_and(take_one)
@@ -70,7 +74,7 @@ impl Scanner<'_> {
         &mut self,
         tenant: &TenantName,
         intact: Access,
-        visit: Visit<'_>,
+        visit: SharedVisit<'_>,
     ) -> Result<(), Stop> {
         let mut window = self.query.times_ms.clone();
         while !window.is_empty() {
@@ -89,7 +93,7 @@ impl Scanner<'_> {
                 window.end += 1;
                 self.merge(tenant, &window, visit)?;
             } else {
-                self.scan(tenant, &window, &access, &mut |lines, mut rows| {
+                self.scan_shared(tenant, &window, &access, &mut |lines, mut rows| {
                     if lines.kind == Kind::Line && !negatives.0.is_empty() {
                         negatives.retain_live(lines, &mut rows);
                     }

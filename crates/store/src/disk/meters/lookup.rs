@@ -3,11 +3,13 @@
 //! Invariant: a lookup finds all the id's stored rows that may count.
 //!
 //! No memtable or run older than the one with the id's key has rows of its record, and a run's
-//! filter covers the ids of all its records. So a retry or a correction reads about one chunk.
+//! filter covers the ids of all its records and first versions. So a retry or a correction reads
+//! about one chunk of pointers and one of lines.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::first_versions::{FirstVersions, Search};
 use crate::StoreError;
 use crate::disk::chunk::rows::ForLookups;
 use crate::disk::chunk::stored_record::StoredRecord;
@@ -34,14 +36,20 @@ pub(super) fn may_have(runs: &[Arc<Run>], tenant: &TenantName, ids: &BTreeSet<It
     fingerprints.any(|id| (runs.iter()).any(|run| run.has_chunks && passes_filter(run, id)))
 }
 
-/// See the module documentation. Lookups in ascending order read each chunk once.
-pub(crate) struct RecordLookup<'r>(Vec<ChunkReader<'r, ForLookups>>);
+/// See the module documentation. Lookups are cheapest in ascending order.
+pub(crate) struct RecordLookup<'r> {
+    records: Vec<ChunkReader<'r, ForLookups>>,
+    first_versions: FirstVersions<'r>,
+}
 
 impl<'r> RecordLookup<'r> {
     pub(crate) fn new(runs: &'r [Arc<Run>]) -> Self {
         let runs = runs.iter().rev().filter(|run| run.has_chunks);
         let reader = |run: &'r Arc<Run>| ChunkReader::new(run, Kind::Record, &ForLookups, 1);
-        Self(runs.map(reader).collect())
+        Self {
+            records: runs.clone().map(reader).collect(),
+            first_versions: FirstVersions::new(runs),
+        }
     }
 
     /// The record of an id. `memtables` has the newest first.
@@ -62,13 +70,28 @@ impl<'r> RecordLookup<'r> {
             }
         }
         let fingerprint = fingerprint(&ids, hash);
-        for reader in &mut self.0 {
+        for reader in &mut self.records {
             if passes_filter(reader.run, fingerprint)
-                && let Some(chunk) = reader.seek(tenant, SortKey { time_ms: 0, hash })?
+                && let Some((chunk, part)) =
+                    reader.seek_rows(tenant, SortKey { time_ms: 0, hash })?
             {
-                let added = record.add_chunk(chunk, hash);
+                let added = record.add_chunk(chunk, part, hash);
                 added.ok_or_else(|| reader.bad_chunk())?;
             }
+        }
+        // A void outranks every version.
+        if !record.narrow.versions.is_void() {
+            let search = Search {
+                tenant,
+                hashes: hash..=hash,
+                end_ms: u64::MAX,
+                pointers_max: usize::MAX,
+            };
+            let may_have = |run: &Run| passes_filter(run, fingerprint);
+            self.first_versions.each(&search, may_have, &mut |row| {
+                record.narrow.add_row(row);
+                true
+            })?;
         }
         Ok(record)
     }

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::StoreError;
@@ -13,8 +14,11 @@ use crate::disk::chunk::codec::Columns;
 use crate::disk::chunk::{Chunk, ChunkRow, Kind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
-use crate::disk::run::chunk_reader::ChunkReader;
+use crate::disk::run::chunk_reader::{ChunkReader, Found};
 use headcount_model::{ItemHash, Order, TenantName};
+
+/// The read-ahead per run of a full merge, in blocks.
+pub(crate) const BLOCKS_AHEAD: u64 = 16;
 
 /// The rows with one sort key, borrowed from their chunks.
 #[derive(Clone, Copy)]
@@ -27,6 +31,11 @@ impl<'m> MergedRows<'m> {
     #[inline]
     pub(crate) fn iter(self) -> impl ExactSizeIterator<Item = ChunkRow<'m>> {
         self.places.iter().map(|place| place.row(self.cursors))
+    }
+
+    #[inline]
+    pub(super) fn get(self, at: usize) -> ChunkRow<'m> {
+        self.places[at].row(self.cursors)
     }
 }
 
@@ -47,7 +56,9 @@ impl Place {
 /// The next row of a run, or of one chunk in memory.
 struct Cursor {
     chunk: Arc<Chunk>,
-    /// Out of range once the chunk is exhausted.
+    /// The tenant's rows.
+    rows: Range<usize>,
+    /// Outside of `rows` once they are exhausted.
     at: usize,
     /// The index of the run's reader.
     reader: Option<usize>,
@@ -154,25 +165,39 @@ impl<'r> ChunkMerge<'r> {
             .iter()
             .flat_map(|excerpt| excerpt.sorted(tenant, kind))
         {
-            self.add_cursor(chunk, None, key);
+            self.add_rows(chunk, key);
         }
         for reader in 0..self.readers.len() {
             let upcoming = self.upcoming.get(reader);
             if upcoming.is_none_or(|next| next.as_ref().is_some_and(|next| next <= tenant))
-                && let Some(chunk) = self.readers[reader].seek(tenant, key)?
+                && let Some(found) = self.readers[reader].seek_rows(tenant, key)?
             {
-                self.add_cursor(chunk, Some(reader), key);
+                self.add_cursor(found, Some(reader), key);
             }
         }
         Ok(())
     }
 
-    fn add_cursor(&mut self, chunk: Arc<Chunk>, reader: Option<usize>, key: SortKey) {
+    /// Adds the sorted rows of `chunk` to those of the last seek, which went to `key`.
+    pub(super) fn add_rows(&mut self, chunk: Arc<Chunk>, key: SortKey) {
+        self.add_cursor((chunk, None), None, key);
+    }
+
+    fn add_cursor(&mut self, (chunk, rows): Found<Chunk>, reader: Option<usize>, key: SortKey) {
+        let (rows, kind) = (rows.unwrap_or(0..chunk.len()), self.kind);
         let at = match self.order {
-            Order::Asc => chunk.partition_point(self.kind, |row| row < key),
-            Order::Desc => (chunk.partition_point(self.kind, |row| row <= key)).wrapping_sub(1),
+            Order::Asc => chunk.partition_point_in(rows.clone(), kind, |row| row < key),
+            Order::Desc => {
+                (chunk.partition_point_in(rows.clone(), kind, |row| row <= key)).wrapping_sub(1)
+            }
         };
-        let (cursor, index) = (Cursor { chunk, at, reader }, self.cursors.len());
+        let index = self.cursors.len();
+        let cursor = Cursor {
+            chunk,
+            rows,
+            at,
+            reader,
+        };
         match cursor.rank(self.kind, self.order) {
             Some(rank) => self.heap.push(Reverse((rank, index))),
             None => self.exhausted.push(index),
@@ -192,6 +217,7 @@ impl<'r> ChunkMerge<'r> {
         };
         if let Some(adjacent) = adjacent {
             (cursor.at, cursor.chunk) = adjacent;
+            cursor.rows = 0..cursor.chunk.len();
             let rank = cursor.rank(self.kind, self.order);
             let rank = rank.filter(|rank| Some(*rank) > self.last);
             self.heap
@@ -203,10 +229,41 @@ impl<'r> ChunkMerge<'r> {
     /// The next sort key with its rows. There are no rows if all lines cancel out.
     #[inline]
     pub(crate) fn next(&mut self) -> Result<Option<(SortKey, MergedRows<'_>)>, StoreError> {
+        let key = self.advance()?;
+        if key.is_some() && self.kind == Kind::Line && self.places.len() > 1 {
+            cancel(&mut self.places, |place| place.row(&self.cursors));
+        }
+        Ok(key.map(|key| (key, self.rows())))
+    }
+
+    /// Like [`Self::next`], but leaves it to the caller to [`cancel`] the lines that it needs.
+    #[inline]
+    pub(super) fn next_signed(&mut self) -> Result<Option<(SortKey, MergedRows<'_>)>, StoreError> {
+        let key = self.advance()?;
+        Ok(key.map(|key| (key, self.rows())))
+    }
+
+    #[inline]
+    fn rows(&self) -> MergedRows<'_> {
+        MergedRows {
+            cursors: &self.cursors,
+            places: &self.places,
+        }
+    }
+
+    /// The [rank] of the next sort key.
+    #[inline]
+    pub(super) fn peek(&mut self) -> Result<Option<SortKey>, StoreError> {
         while let Some(index) = self.exhausted.pop() {
             self.refill(index)?;
         }
-        let Some(&Reverse((present, _))) = self.heap.peek() else {
+        Ok(self.heap.peek().map(|Reverse((rank, _))| *rank))
+    }
+
+    /// Moves to the next sort key, and collects the places of its rows.
+    #[inline]
+    fn advance(&mut self) -> Result<Option<SortKey>, StoreError> {
+        let Some(present) = self.peek()? else {
             return Ok(None);
         };
         self.last = Some(present);
@@ -229,14 +286,7 @@ impl<'r> ChunkMerge<'r> {
                 (None, _) => self.exhausted.push(PeekMut::pop(top).0.1),
             }
         }
-        if self.kind == Kind::Line && self.places.len() > 1 {
-            cancel(&mut self.places, &self.cursors);
-        }
-        let rows = MergedRows {
-            cursors: &self.cursors,
-            places: &self.places,
-        };
-        Ok(Some((rank(present, self.order), rows)))
+        Ok(Some(rank(present, self.order)))
     }
 }
 
@@ -244,21 +294,23 @@ impl Cursor {
     /// The rank of the next row; `None` if the chunk is exhausted.
     #[inline]
     fn rank(&self, kind: Kind, order: Order) -> Option<SortKey> {
-        (self.at < self.chunk.len()).then(|| rank(self.chunk.key(kind, self.at), order))
+        self.rows
+            .contains(&self.at)
+            .then(|| rank(self.chunk.key(kind, self.at), order))
     }
 }
 
 /// Removes pairs of lines that differ only in sign. All `lines` share one sort key.
 #[cold]
-fn cancel(lines: &mut Vec<Place>, cursors: &[Cursor]) {
-    let content = |line: &Place| {
-        let row = line.row(cursors);
+pub(super) fn cancel<'c, L>(lines: &mut Vec<L>, row_of: impl Fn(&L) -> ChunkRow<'c>) {
+    let content = |line: &L| {
+        let row = row_of(line);
         (row.shape, row.texts, row.revision, row.amounts, row.id)
     };
     lines.sort_by_key(content);
     for line in std::mem::take(lines) {
-        let is_opposite = |kept: &mut Place| {
-            kept.row(cursors).count != line.row(cursors).count && content(kept) == content(&line)
+        let is_opposite = |kept: &mut L| {
+            row_of(kept).count != row_of(&line).count && content(kept) == content(&line)
         };
         if lines.pop_if(is_opposite).is_none() {
             lines.push(line);

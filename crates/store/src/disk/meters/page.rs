@@ -5,35 +5,38 @@
 //! limits at the end.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use super::edges::CommitView;
+use super::query::Query;
+use super::read_ahead::LaterPage;
 use super::scanner::Scanner;
-use super::work::Stop;
-use super::{aggregate, distinct};
+use super::small_tenants::SmallTenants;
+use super::tenant_list::{Listed, TenantList};
+use super::work::{Stop, Work};
+use super::{aggregate, distinct, ranking};
+use crate::disk::memtable::excerpt::Excerpt;
+use crate::disk::run::Run;
 use crate::disk::totals::{Request, TableSnapshot};
 use crate::util::threads::on_threads;
-use headcount_model::{DISTINCT_PAIRS_MAX, Fit, MeterPage, MeterPageQuery, PageEnd, TenantName};
+use headcount_model::{
+    DISTINCT_PAIRS_MAX, Fit, GroupKey, MeterPage, MeterPageQuery, PageEnd, TenantCells, TenantName,
+};
 
 /// The most threads of one page. Each may hold a page's worth of groups.
 pub(crate) const THREADS_MAX: usize = 2;
 /// Fewer tenants are read sooner than a thread starts.
 const PARALLEL_TENANTS_MIN: usize = 16;
+/// The tenants that are listed ahead to decide on threads.
+const TENANTS_AHEAD_MAX: usize = 100;
 /// The most distinct values of a page with several tenants. The first tenant may have more, and
 /// another thread reads the second meanwhile.
 const SHARED_MEMBERS_MAX: usize = DISTINCT_PAIRS_MAX / 3;
 
 /// Held by the one page of the process that has threads. Further pages keep the cores busy anyway.
 static PARALLEL: Mutex<()> = Mutex::new(());
-
-/// A tenant of a page.
-pub(super) struct Listed {
-    pub(super) tenant: TenantName,
-    /// Whether the tenant has so few lines of the meter that a running total and summaries
-    /// would cost more than the scan.
-    pub(super) is_small: bool,
-}
 
 /// The running totals of a page's tenants.
 pub(super) struct Cached<'r> {
@@ -42,9 +45,26 @@ pub(super) struct Cached<'r> {
     pub(super) snapshots: &'r BTreeMap<TenantName, TableSnapshot>,
 }
 
+/// What a page is read from.
+pub(super) struct Sources<'r> {
+    pub(super) query: &'r Query<'r>,
+    pub(super) runs: &'r [Arc<Run>],
+    pub(super) memory: &'r [Excerpt],
+    pub(super) work: &'r Work<'r>,
+    pub(super) cached: Option<Cached<'r>>,
+    pub(super) later: Option<LaterPage<'r>>,
+}
+
+/// A tenant that a thread reads, with the most groups and members that it may have.
+struct Claim {
+    listed: Listed,
+    groups_max: usize,
+    members_max: usize,
+}
+
 /// The page so far.
-#[derive(Default)]
-struct Progress {
+struct Progress<'l> {
+    tenants: TenantList<'l>,
     page: MeterPage,
     /// The tenants that did not fit whole.
     cut: Vec<(TenantName, Fit)>,
@@ -54,12 +74,12 @@ struct Progress {
     has_stopped: bool,
 }
 
-impl Progress {
-    /// The next tenant's index, and the most groups and members that it may have.
-    fn claim(&mut self, asked: &MeterPageQuery, tenants: usize) -> Option<(usize, usize, usize)> {
+impl Progress<'_> {
+    /// The most groups and members of the next tenant; `None` if the page is full.
+    fn room(&self, asked: &MeterPageQuery) -> Option<(usize, usize)> {
         let (tenants_max, groups_max) = asked.limits();
         let has_room = self.cut.is_empty() && self.groups < groups_max;
-        (has_room && !self.has_stopped && self.claimed < tenants.min(tenants_max)).then_some(())?;
+        (has_room && !self.has_stopped && self.claimed < tenants_max).then_some(())?;
         let members_max = match self.claimed {
             0 => asked.members_max(),
             _ => asked
@@ -67,91 +87,163 @@ impl Progress {
                 .min(SHARED_MEMBERS_MAX)
                 .checked_sub(self.members)?,
         };
-        self.claimed += 1;
         // One extra group shows whether the tenant continues on the next page.
-        Some((self.claimed - 1, groups_max - self.groups + 1, members_max))
+        Some((groups_max - self.groups + 1, members_max))
+    }
+
+    fn claim(&mut self, asked: &MeterPageQuery) -> Result<Option<Claim>, Stop> {
+        let Some((groups_max, members_max)) = self.room(asked) else {
+            return Ok(None);
+        };
+        let listed = self.tenants.next()?;
+        self.claimed += usize::from(listed.is_some());
+        Ok(listed.map(|listed| Claim {
+            listed,
+            groups_max,
+            members_max,
+        }))
+    }
+
+    fn add(&mut self, tenant: TenantName, (cells, fit): (TenantCells, Fit)) {
+        self.groups += cells.groups.len();
+        self.members += cells.values.members().len();
+        (self.cut).extend((fit < Fit::All).then(|| (tenant.clone(), fit)));
+        self.page.tenants.insert(tenant, cells);
+    }
+
+    /// Whether threads should read the rest. Small tenants do not justify them: they share their
+    /// chunks, which each thread would decode again.
+    fn is_worth_threads(&mut self, asked: &MeterPageQuery) -> Result<bool, Stop> {
+        let is_large = |listed: &&Listed| !listed.is_small;
+        if self.room(asked).is_none() || self.tenants.peek(1)?.front().filter(is_large).is_none() {
+            return Ok(false);
+        }
+        let ahead = self.tenants.peek(TENANTS_AHEAD_MAX)?;
+        Ok(ahead.len() >= PARALLEL_TENANTS_MIN && ahead.iter().filter(is_large).count() > 1)
+    }
+
+    fn finish(mut self, asked: &MeterPageQuery) -> Result<MeterPage, Stop> {
+        let has_more = !self.tenants.peek(1)?.is_empty();
+        let last = self.page.tenants.keys().next_back().filter(|_| has_more);
+        self.page.end = (last.or(self.tenants.complete_to()).cloned()).map(PageEnd::after);
+        self.page.end_to_fit(self.cut, asked.members_max());
+        self.page.truncate(asked.limits());
+        Ok(self.page)
     }
 }
 
-fn read_claimed(
-    scanner: &mut Scanner<'_>,
-    cached: Option<&Cached<'_>>,
-    tenants: &[Listed],
-    progress: &Mutex<Progress>,
-) -> Result<(), Stop> {
-    let asked = scanner.query.asked;
-    let claim = || progress.lock().claim(asked, tenants.len());
-    while let Some((index, groups_max, members_max)) = claim() {
-        let Listed { tenant, is_small } = &tenants[index];
+/// One thread's readers. Each is made when the first tenant needs it.
+struct Readers<'r> {
+    from: &'r Sources<'r>,
+    scanner: Option<Scanner<'r>>,
+    small: Option<SmallTenants<'r>>,
+}
+
+impl<'r> Readers<'r> {
+    fn new(from: &'r Sources<'r>) -> Self {
+        let (scanner, small) = (None, None);
+        Self {
+            from,
+            scanner,
+            small,
+        }
+    }
+
+    /// Adds the next tenant to the page. Returns whether there was one that had room.
+    fn read_next(&mut self, progress: &Mutex<Progress<'_>>) -> Result<bool, Stop> {
+        let Some(claim) = progress.lock().claim(self.from.query.asked)? else {
+            return Ok(false);
+        };
+        let found = self.read(&claim)?;
+        progress.lock().add(claim.listed.tenant, found);
+        Ok(true)
+    }
+
+    fn read(&mut self, claim: &Claim) -> Result<(TenantCells, Fit), Stop> {
+        let (from, Listed { tenant, is_small }) = (self.from, &claim.listed);
+        let (asked, cached) = (from.query.asked, from.cached.as_ref());
         let after = asked.after.as_ref().filter(|end| end.tenant == *tenant);
-        let after = after.and_then(|end| end.group.clone());
-        scanner.expects_few = *is_small;
-        let mut found = None;
+        let (after, mut found) = (after.and_then(|end| end.group.as_ref()), None);
         if let Some(cached) = cached
             && let Some(snapshot) = cached.snapshots.get(tenant)
         {
             let (commit, period) = (cached.commit, |_| cached.request.period.clone());
             commit.read((tenant, snapshot), period, |_, view| {
-                let room = (groups_max, members_max);
-                found = Some(view.page(asked, after.as_ref(), room, commit.work)?);
+                let room = (claim.groups_max, claim.members_max);
+                found = Some(view.page(asked, after, room, commit.work)?);
                 Ok(())
             })?;
+        } else if *is_small {
+            let new = || SmallTenants::new(from.query, from.runs, from.memory, from.work);
+            let cells =
+                (self.small.get_or_insert_with(new)).read(tenant, after, claim.groups_max)?;
+            found = cells.map(|cells| (cells, Fit::All));
         }
-        let (cells, fit) = if let Some(found) = found {
-            found
-        } else {
-            let scanned =
-                aggregate::read(scanner, tenant, after, groups_max).and_then(|mut cells| {
-                    let fit = distinct::collect(scanner, tenant, &mut cells, members_max)?;
-                    Ok((cells, fit))
-                });
-            // A scan that outlasts its caller counts too, or it would never lead to a table.
-            let counts = matches!(scanned, Ok((_, Fit::All)) | Err(Stop::GaveUp)) && !is_small;
-            if let Some(cached) = cached.filter(|_| counts) {
-                cached.commit.cache.note_scan(tenant, &cached.request);
-            }
-            scanned?
-        };
-        let mut progress = progress.lock();
-        progress.groups += cells.groups.len();
-        progress.members += cells.values.members().len();
-        progress
-            .cut
-            .extend((fit < Fit::All).then(|| (tenant.clone(), fit)));
-        progress.page.tenants.insert(tenant.clone(), cells);
+        if let Some(found) = found {
+            return Ok(found);
+        }
+        let scanned = self.scan(claim, after);
+        // A scan that outlasts its caller counts too, or it would never lead to a table.
+        let counts = matches!(scanned, Ok((_, Fit::All)) | Err(Stop::GaveUp)) && !is_small;
+        // A paging's later pages are no scans, and a seeding would drop what they have read ahead.
+        let is_later = from.later.is_some() && after.is_some();
+        if let Some(cached) = cached.filter(|_| counts && !is_later) {
+            cached.commit.cache.note_scan(tenant, &cached.request);
+        }
+        scanned
     }
-    Ok(())
+
+    fn scan(
+        &mut self,
+        claim: &Claim,
+        after: Option<&GroupKey>,
+    ) -> Result<(TenantCells, Fit), Stop> {
+        let (from, tenant, groups_max) = (self.from, &claim.listed.tenant, claim.groups_max);
+        let new = || Scanner::new(from.query, from.runs, from.memory, from.work);
+        let scanner = self.scanner.get_or_insert_with(new);
+        scanner.expects_few = claim.listed.is_small;
+        let mut cells = match from.later.as_ref().filter(|_| after.is_some()) {
+            Some(later) => later.read(groups_max)?,
+            None => aggregate::read(scanner, tenant, after.cloned(), groups_max)?,
+        };
+        ranking::keep_winners(scanner, tenant, &mut cells, groups_max)?;
+        let fit = distinct::collect(scanner, tenant, &mut cells, claim.members_max)?;
+        Ok((cells, fit))
+    }
 }
 
-/// Reads as many of `tenants` as fit. `end` is where the page ends if all of them do.
-pub(super) fn read<'r>(
-    asked: &MeterPageQuery,
-    (tenants, end): (&[Listed], Option<PageEnd>),
+/// Reads as many of `tenants` as fit.
+pub(super) fn read(
+    from: &Sources<'_>,
+    tenants: TenantList<'_>,
     threads: usize,
-    cached: Option<&Cached<'_>>,
-    scanner: impl Fn() -> Scanner<'r> + Sync,
 ) -> Result<MeterPage, Stop> {
-    let progress = Mutex::new(Progress::default());
-    // Small tenants share their blocks, which each thread would read again.
-    let large = tenants.iter().filter(|listed| !listed.is_small).count();
-    let parallel = (tenants.len() >= PARALLEL_TENANTS_MIN && large > 1)
-        .then(|| PARALLEL.try_lock())
-        .flatten();
-    on_threads(parallel.as_ref().map_or(0, |_| threads), || {
-        let read = read_claimed(&mut scanner(), cached, tenants, &progress);
-        read.inspect_err(|_| progress.lock().has_stopped = true)
-    })?;
-    let Progress {
-        mut page,
-        cut,
-        claimed,
-        ..
-    } = progress.into_inner();
-    let last = tenants[..claimed]
-        .last()
-        .filter(|_| claimed < tenants.len());
-    page.end = last.map(|last| PageEnd::after(last.tenant.clone())).or(end);
-    page.end_to_fit(cut, asked.members_max());
-    page.truncate(asked.limits());
-    Ok(page)
+    let progress = Mutex::new(Progress {
+        tenants,
+        page: MeterPage::default(),
+        cut: Vec::new(),
+        claimed: 0,
+        groups: 0,
+        members: 0,
+        has_stopped: false,
+    });
+    let (asked, mut own) = (from.query.asked, Readers::new(from));
+    loop {
+        let wants_threads = threads > 0 && progress.lock().is_worth_threads(asked)?;
+        if wants_threads && let Some(_parallel) = PARALLEL.try_lock() {
+            drop(own);
+            on_threads(threads, || read_rest(from, &progress))?;
+            break;
+        } else if !own.read_next(&progress)? {
+            break;
+        }
+    }
+    progress.into_inner().finish(asked)
+}
+
+fn read_rest(from: &Sources<'_>, progress: &Mutex<Progress<'_>>) -> Result<(), Stop> {
+    let mut readers = Readers::new(from);
+    let stop = |_: &Stop| progress.lock().has_stopped = true;
+    while readers.read_next(progress).inspect_err(stop)? {}
+    Ok(())
 }

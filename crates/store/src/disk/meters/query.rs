@@ -9,6 +9,7 @@ use hashbrown::HashMap;
 
 use crate::disk::chunk::projection::{Projection, Wanted};
 use crate::disk::chunk::summary::{Detail, Field};
+use crate::disk::totals::table::key_of;
 use headcount_model::{Aggregate, MeterPageQuery};
 
 /// A selected row of a projection.
@@ -71,7 +72,7 @@ impl<'q> Query<'q> {
 
     /// The index and time range of the bucket that contains `time_ms`; `None` outside the period.
     #[inline]
-    fn bucket(&self, time_ms: u64) -> Option<(usize, Range<u64>)> {
+    pub(super) fn bucket(&self, time_ms: u64) -> Option<(usize, Range<u64>)> {
         let passed = self
             .boundaries_ms
             .partition_point(|boundary| *boundary <= time_ms);
@@ -135,6 +136,20 @@ impl<'q> Query<'q> {
             bound = pairs.len();
         }
         (codes, bound)
+    }
+
+    /// The dimensions of a row's group, joined by NUL.
+    #[inline]
+    pub(super) fn key_of<'k>(
+        &self,
+        projection: &'k Projection,
+        at: usize,
+        buffer: &'k mut String,
+    ) -> &'k str {
+        match self.by[..] {
+            [only] => projection.dimensions[only].text(at),
+            _ => key_of(buffer, self.group_of(projection, at)),
+        }
     }
 
     /// The dimensions of a row's group.

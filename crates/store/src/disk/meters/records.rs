@@ -5,18 +5,19 @@
 
 use std::sync::Arc;
 
-use super::merge::{ChunkMerge, MergedRows};
+use super::merge::MergedRows;
+use super::record_merge::{RecordMerge, Window};
+use crate::disk::chunk::entries::counting_meters;
 use crate::disk::chunk::record::Record;
-use crate::disk::chunk::{Kind, SortKey};
+use crate::disk::chunk::{ChunkRow, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
+use crate::disk::sorter::Scratch;
 use crate::{AllItems, StoreError};
-use headcount_model::{Horizon, ItemHash, Order, TenantName};
+use headcount_model::{Horizon, ItemHash, TenantName};
 
 /// The approximate size limit of one batch of records.
 const BYTES_AT_ONCE: usize = 1 << 20;
-/// The read-ahead per run of a full merge, in blocks.
-pub(crate) const BLOCKS_AHEAD: u64 = 16;
 
 /// A record with its id.
 pub(crate) struct IdRecord {
@@ -32,12 +33,23 @@ pub(crate) fn union(rows: MergedRows<'_>) -> Record {
     record
 }
 
+/// The rows of the [`union`] of many rows without a void, at a fraction of its cost.
+pub(super) fn wide_union(rows: MergedRows<'_>) -> impl Iterator<Item = ChunkRow<'_>> {
+    let counting = counting_meters(&Vec::from_iter(rows.iter().map(|row| row.version())));
+    let ids = rows.iter().map(|row| row.id).filter(|id| !id.is_empty());
+    let id = ids.min().unwrap_or_default();
+    let kept = (0..).zip(counting).filter(|(_, meters)| *meters != 0);
+    kept.map(move |(at, _)| ChunkRow { id, ..rows.get(at) })
+}
+
 /// An iterator over batches of records. It ends after an error.
 pub(crate) struct Records {
     runs: Vec<Arc<Run>>,
     memory: Vec<Excerpt>,
+    scratch: Scratch,
     /// The key at which the next batch starts; `None` before the first batch.
     next: Option<(TenantName, SortKey)>,
+    window: Option<Window>,
     has_ended: bool,
 }
 
@@ -46,9 +58,16 @@ impl Records {
         Self {
             runs,
             memory,
+            scratch: Scratch::of_system(),
             next: None,
+            window: None,
             has_ended: false,
         }
+    }
+
+    /// Sorts the readings of large tenants in `scratch`, not in the system's temporary directory.
+    pub(crate) fn sorting_in(self, scratch: Scratch) -> Self {
+        Self { scratch, ..self }
     }
 
     /// Converts the records to key groups, one per version. Expired versions become stubs, so a
@@ -71,7 +90,8 @@ impl Records {
         if self.next.is_none() {
             self.memory.iter_mut().for_each(Excerpt::sort_records);
         }
-        let mut merge = ChunkMerge::new(Kind::Record, &self.runs, &self.memory, BLOCKS_AHEAD);
+        let mut merge = RecordMerge::new(&self.runs, &self.memory, &self.scratch, u64::MAX);
+        merge.window = self.window.take();
         let first_of = |tenant: Option<TenantName>| tenant.map(|tenant| (tenant, SortKey::MIN));
         let mut next = match self.next.take() {
             Some(next) => Some(next),
@@ -79,10 +99,11 @@ impl Records {
         };
         let (mut records, mut bytes) = (Vec::new(), 0);
         while let Some((tenant, first)) = next {
-            merge.seek(&tenant, first, Order::Asc)?;
+            merge.seek(&tenant, first)?;
             while let Some((key, rows)) = merge.next()? {
                 if bytes >= BYTES_AT_ONCE {
                     (self.next, self.has_ended) = (Some((tenant, key)), false);
+                    self.window = merge.window;
                     return Ok(records);
                 }
                 let record = union(rows);

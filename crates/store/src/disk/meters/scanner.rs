@@ -6,6 +6,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
+use super::backlog::{BLOCKS_AHEAD, Backlog, Piece, SharedVisit, each_chunk};
 use super::merge::ChunkMerge;
 use super::query::{Query, Row};
 use super::work::{Stop, Work};
@@ -16,9 +19,6 @@ use crate::disk::memtable::excerpt::{CHUNK_ROWS, Excerpt, LineChunk, TenantChunk
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
 use headcount_model::{Decimal, Order, TenantName};
-
-/// About one chunk of lines.
-const BLOCKS_AHEAD: u64 = 2;
 
 /// How to read a range (the lines of one summary).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,6 +35,9 @@ pub(super) type Choose<'c> = &'c dyn Fn(SummaryRange, &[Decimal]) -> Access;
 /// Takes the selected rows of a chunk of lines or summaries.
 pub(super) type Visit<'v> = &'v mut dyn FnMut(&Projection, Vec<Row>) -> Result<(), Stop>;
 
+/// Takes the lines that a pass leaves to other threads.
+type Defer<'d, 'r> = &'d mut dyn FnMut(Piece<'r>) -> Result<(), Stop>;
+
 struct RunReaders<'r> {
     summaries: ChunkReader<'r, Wanted<'r>>,
     lines: ChunkReader<'r, Wanted<'r>>,
@@ -43,7 +46,7 @@ struct RunReaders<'r> {
 /// See the module documentation. It is cheapest if the tenants ascend.
 pub(super) struct Scanner<'r> {
     pub(super) query: &'r Query<'r>,
-    work: &'r Work<'r>,
+    pub(super) work: &'r Work<'r>,
     memory: &'r [Excerpt],
     runs: Vec<RunReaders<'r>>,
     merge: ChunkMerge<'r>,
@@ -82,7 +85,7 @@ impl<'r> Scanner<'r> {
         times: &Range<u64>,
         access: Choose<'p>,
         visit: Visit<'p>,
-    ) -> Pass<'p>
+    ) -> Pass<'p, 'r>
     where
         'r: 'p,
     {
@@ -94,6 +97,7 @@ impl<'r> Scanner<'r> {
             expects_few: self.expects_few,
             access,
             visit,
+            defer: None,
         }
     }
 
@@ -105,7 +109,39 @@ impl<'r> Scanner<'r> {
         access: Choose<'_>,
         visit: Visit<'_>,
     ) -> Result<(), Stop> {
-        let mut pass = self.pass(tenant, times, access, visit);
+        self.read_sources(self.pass(tenant, times, access, visit))
+    }
+
+    /// Like [`Self::scan`], but on the read's threads. `access` is asked about many ranges before
+    /// their lines are visited.
+    pub(super) fn scan_shared(
+        &mut self,
+        tenant: &TenantName,
+        times: &Range<u64>,
+        access: Choose<'_>,
+        visit: SharedVisit<'_>,
+    ) -> Result<(), Stop> {
+        if self.work.threads < 2 {
+            return self.scan(tenant, times, access, visit);
+        }
+        let visit = &Mutex::new(visit);
+        let mut backlog = Backlog {
+            query: self.query,
+            work: self.work,
+            tenant,
+            visit,
+            pieces: Vec::new(),
+        };
+        let visit = &mut |from: &Projection, rows| (visit.lock())(from, rows);
+        self.read_sources(Pass {
+            defer: Some(&mut |piece| backlog.push(piece)),
+            ..self.pass(tenant, times, access, visit)
+        })?;
+        backlog.drain()
+    }
+
+    fn read_sources(&mut self, mut pass: Pass<'_, 'r>) -> Result<(), Stop> {
+        let (tenant, times) = (pass.tenant, &pass.times.clone());
         pass.read_few(self.memory)?;
         in_memory(self.memory, tenant).try_for_each(|own| pass.read_chunks(&own.lines, times))?;
         self.runs.iter_mut().try_for_each(|run| pass.read_run(run))
@@ -150,7 +186,7 @@ pub(super) fn intersection<T: Ord + Copy>(one: &Range<T>, other: &Range<T>) -> R
 }
 
 /// One pass over one tenant.
-struct Pass<'p> {
+struct Pass<'p, 'r> {
     query: &'p Query<'p>,
     work: &'p Work<'p>,
     tenant: &'p TenantName,
@@ -158,9 +194,10 @@ struct Pass<'p> {
     expects_few: bool,
     access: Choose<'p>,
     visit: Visit<'p>,
+    defer: Option<Defer<'p, 'r>>,
 }
 
-impl Pass<'_> {
+impl<'r> Pass<'_, 'r> {
     fn visit_rows(&mut self, projection: &Projection, rows: Vec<Row>) -> Result<(), Stop> {
         if !rows.is_empty() {
             (self.visit)(projection, rows)?;
@@ -211,7 +248,7 @@ impl Pass<'_> {
         Ok(unsummed)
     }
 
-    fn read_chunks(&mut self, chunks: &[LineChunk], times: &Range<u64>) -> Result<(), Stop> {
+    fn read_chunks(&mut self, chunks: &'r [LineChunk], times: &Range<u64>) -> Result<(), Stop> {
         self.times = times.clone();
         if times.is_empty() {
             return Ok(());
@@ -219,7 +256,7 @@ impl Pass<'_> {
         chunks.iter().try_for_each(|chunk| self.read_memory(chunk))
     }
 
-    fn read_memory(&mut self, LineChunk { lines, summary, .. }: &LineChunk) -> Result<(), Stop> {
+    fn read_memory(&mut self, LineChunk { lines, summary, .. }: &'r LineChunk) -> Result<(), Stop> {
         let period = &self.times.clone();
         let Some(summary) = summary else {
             // The edge of a rolling window is far from the newest lines.
@@ -241,12 +278,14 @@ impl Pass<'_> {
             return self.visit_rows(&part, self.query.rows_within(&part, period));
         }
         let unsummed = self.read_summaries(&self.query.wanted.project(summary, Kind::Summary))?;
-        unsummed
-            .iter()
-            .try_for_each(|times| self.read_chunk(lines, times))
+        let read = |times| match &mut self.defer {
+            Some(defer) => defer(Piece::InMemory(lines, times)),
+            None => self.read_chunk(lines, &times),
+        };
+        unsummed.into_iter().try_for_each(read)
     }
 
-    fn read_run(&mut self, run: &mut RunReaders<'_>) -> Result<(), Stop> {
+    fn read_run(&mut self, run: &mut RunReaders<'r>) -> Result<(), Stop> {
         let period = &self.times.clone();
         if intersection(period, &run.lines.run.rows.times_ms()).is_empty() {
             return Ok(());
@@ -266,7 +305,10 @@ impl Pass<'_> {
         }
         while let Some(summaries) = next.take() {
             for times in self.read_summaries(&summaries)? {
-                self.read_lines(&mut run.lines, &times)?;
+                match &mut self.defer {
+                    Some(defer) => defer(Piece::Stored(run.lines.run, times))?,
+                    None => self.read_lines(&mut run.lines, &times)?,
+                }
             }
             if summaries.times_ms.last() < Some(&period.end) {
                 next = run.summaries.next()?;
@@ -281,13 +323,8 @@ impl Pass<'_> {
         reader: &mut ChunkReader<'_, Wanted<'_>>,
         times: &Range<u64>,
     ) -> Result<(), Stop> {
-        let mut next = reader.seek(self.tenant, SortKey::first_at(times.start))?;
-        while let Some(lines) = next.take() {
-            self.visit_rows(&lines, self.query.rows_within(&lines, times))?;
-            if lines.times_ms.last() < Some(&times.end) {
-                next = reader.next()?;
-            }
-        }
-        Ok(())
+        each_chunk(reader, self.tenant, times, |lines| {
+            self.visit_rows(lines, self.query.rows_within(lines, times))
+        })
     }
 }

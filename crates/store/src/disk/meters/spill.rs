@@ -83,6 +83,7 @@ impl Spill {
             memory: &[self.memory.excerpt(erased)],
             erased,
             purged_before: Horizon::NONE,
+            spared_bytes: 0,
         };
         inputs.write(output)
     }

@@ -2,8 +2,8 @@
 //!
 //! Invariant: a change is computed against all versions that it can affect. Flushes and compactions
 //! preserve the union of the records, so the change stays valid until it is committed. The memory
-//! for displaced (overwritten) records is bounded: a 12-byte void (tombstone) can displace
-//! kilobytes.
+//! for displaced (overwritten) records is bounded, apart from the largest: a 12-byte void
+//! (tombstone) can displace kilobytes.
 
 use std::hash::BuildHasher;
 
@@ -22,17 +22,35 @@ const DISPLACED_BYTES: usize = 256;
 /// The displaced bytes that take a few milliseconds to commit.
 const SHORT_DISPLACED_BYTES_MAX: usize = 256 << 10;
 
+/// The number of readings whose names are loaded into the processor's cache together.
+const TOUCHED_NAMES: usize = 64;
+
 /// See the module documentation.
 #[derive(Default)]
 pub(crate) struct StagedReadings {
     changes: Vec<StagedChange>,
-    /// The indexes of the changes, by the hashes of their ids.
+    /// The indexes of the changes of earlier inserts, by the hashes of their ids. Most commits have
+    /// one insert, and need no index.
     indexes: HashTable<usize>,
     hasher: DefaultHashBuilder,
-    displaced_bytes: usize,
+    displaced: Displaced,
     /// Whether the displaced records exceeded their memory limit. The changes are then dropped, and
     /// the commit must run as an ingest, which spills to disk.
     pub(crate) has_overflowed: bool,
+}
+
+/// The memory of the displaced records.
+#[derive(Default)]
+struct Displaced {
+    bytes: usize,
+    largest_bytes: usize,
+}
+
+impl Displaced {
+    fn add(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        self.largest_bytes = self.largest_bytes.max(bytes);
+    }
 }
 
 fn digest_of(hasher: &DefaultHashBuilder, (tenant, hash): (&TenantName, ItemHash)) -> u64 {
@@ -88,7 +106,9 @@ impl<'f> Outcome<'f> {
 }
 
 impl StagedReadings {
-    /// Stages the facts of an id. `look_up` returns its committed record, or their part of it.
+    /// Stages all facts of an id in one [insert](Self::begin_insert). `look_up` returns the id's
+    /// committed record, or their part of it.
+    #[inline]
     pub(crate) fn add<'f>(
         &mut self,
         facts: FactsOfId<'f>,
@@ -96,12 +116,14 @@ impl StagedReadings {
         outcome: &mut Outcome<'f>,
     ) -> Result<(), StoreError> {
         let (FactsOfId { tenant, hash, all }, horizon) = (facts, outcome.horizon);
-        let digest = digest_of(&self.hasher, (tenant, hash));
+        let digest = || digest_of(&self.hasher, (tenant, hash));
         let is_id = |index: &usize| self.changes[*index].id() == (tenant, hash);
-        if let Some(index) = self.indexes.find(digest, is_id) {
+        if !self.indexes.is_empty()
+            && let Some(index) = self.indexes.find(digest(), is_id)
+        {
             if self.changes[*index].is_partial() {
                 let part = look_up()?;
-                self.displaced_bytes += 2 * part.bytes();
+                self.displaced.add(2 * part.bytes());
                 self.changes[*index].extend(&part);
             }
             self.changes[*index].update(horizon, |record| {
@@ -130,7 +152,7 @@ impl StagedReadings {
             if outcome.changing.len() == changing {
                 return Ok(());
             } else if !before.versions.is_empty() {
-                self.displaced_bytes += DISPLACED_BYTES + 2 * before.bytes();
+                self.displaced.add(DISPLACED_BYTES + 2 * before.bytes());
             }
             StagedChange::Other(Box::new(Change::new(
                 (tenant, hash),
@@ -141,15 +163,14 @@ impl StagedReadings {
         };
         if !self.has_overflowed {
             self.changes.push(change);
-            let rehash = |index: &usize| digest_of(&self.hasher, self.changes[*index].id());
-            (self.indexes).insert_unique(digest, self.changes.len() - 1, rehash);
         }
         Ok(())
     }
 
     /// Drops the changes and sets `has_overflowed` if the displaced records exceed the limit.
     pub(crate) fn limit(&mut self, displaced_bytes_max: usize) {
-        if self.displaced_bytes > displaced_bytes_max {
+        // An ingest holds each record whole too, so it would save nothing on the largest.
+        if self.displaced.bytes - self.displaced.largest_bytes > displaced_bytes_max {
             *self = Self {
                 has_overflowed: true,
                 ..Self::default()
@@ -157,17 +178,20 @@ impl StagedReadings {
         }
     }
 
-    /// Reserves capacity for `ids` more ids.
-    pub(crate) fn reserve(&mut self, ids: usize) {
+    /// Prepares for the facts of up to `ids` ids, which may repeat those of earlier inserts.
+    pub(crate) fn begin_insert(&mut self, ids: usize) {
+        let digest = |index: &usize| digest_of(&self.hasher, self.changes[*index].id());
+        let unindexed = self.indexes.len()..self.changes.len();
+        self.indexes.reserve(unindexed.len(), digest);
+        for index in unindexed {
+            self.indexes.insert_unique(digest(&index), index, digest);
+        }
         self.changes.reserve(ids);
-        (self.indexes).reserve(ids, |index| {
-            digest_of(&self.hasher, self.changes[*index].id())
-        });
     }
 
     /// Whether the commit takes long, even if it has only one reading.
     pub(crate) fn displaces_much(&self) -> bool {
-        self.has_overflowed || self.displaced_bytes > SHORT_DISPLACED_BYTES_MAX
+        self.has_overflowed || self.displaced.bytes > SHORT_DISPLACED_BYTES_MAX
     }
 
     /// See [`StagedChange::prepare`].
@@ -180,8 +204,15 @@ impl StagedReadings {
     }
 
     pub(crate) fn apply_to(&self, meters: &mut Meters) {
-        for of_tenant in self.changes.chunk_by(|one, next| one.id().0 == next.id().0) {
-            meters.apply_all(of_tenant);
+        // The changes ascend by hash, so their names are scattered over the memory of their post.
+        for changes in self.changes.chunks(TOUCHED_NAMES) {
+            GroupName::touch(changes.iter().filter_map(|change| match change {
+                StagedChange::First(_, first) => Some(&first.group),
+                StagedChange::Other(_) => None,
+            }));
+            for of_tenant in changes.chunk_by(|one, next| one.id().0 == next.id().0) {
+                meters.apply_all(of_tenant);
+            }
         }
     }
 }

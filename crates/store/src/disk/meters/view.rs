@@ -10,8 +10,8 @@ use super::work::{Stop, Work};
 use crate::disk::totals::table::{Table, Totals, key_of, split_key};
 use crate::disk::totals::{Filter, Subject};
 use headcount_model::{
-    Aggregate, Cell, Decimal, Fit, GroupKey, ItemHash, LimitMeasure, Member, MeterPageQuery, Scope,
-    TenantCells,
+    Aggregate, Cell, DISTINCT_PAIRS_MAX, Decimal, Fit, GroupKey, ItemHash, LimitMeasure, Member,
+    MeterPageQuery, Scope, TenantCells, ValueSet,
 };
 
 fn cell_of(query: &MeterPageQuery, totals: Totals) -> Cell {
@@ -85,14 +85,20 @@ impl<'v> View<'v> {
     }
 
     pub(super) fn total(self, scope: &Scope, work: &Work<'_>) -> Result<Decimal, Stop> {
-        let (LimitMeasure::Distinct(counted), Some(column)) = (&scope.measure, self.of.counted)
-        else {
+        let (LimitMeasure::Distinct(_), Some(column)) = (&scope.measure, self.of.counted) else {
             let (mut all, is_sum) = (Totals::default(), scope.measure == LimitMeasure::Sum);
             self.select(&scope.filter, work, |_, totals| all = all.plus(totals))?;
             return Ok(if is_sum { all.sum() } else { all.count.into() });
         };
+        self.distinct(&scope.filter, column, work)
+            .map(Decimal::from)
+    }
+
+    /// The number of values in the counted `column`.
+    fn distinct(self, filter: &Filter, column: usize, work: &Work<'_>) -> Result<i64, Stop> {
         work.count(self.delta.len() as usize)?;
-        let text = |name| scope.filter.get(name).filter(|_| name != counted)?.first();
+        let counted = &self.of.names[column];
+        let text = |name| filter.get(name).filter(|_| name != counted)?.first();
         let texts = (self.of.names.iter()).map(|name| text(name).map_or("", String::as_str));
         let mut wanted = String::new();
         let mut count = self.table.distinct(key_of(&mut wanted, texts));
@@ -102,7 +108,7 @@ impl<'v> View<'v> {
                 count += i64::from(before.plus(added).count > 0) - i64::from(before.count > 0);
             }
         }
-        Ok(count.into())
+        Ok(count)
     }
 
     /// The tenant's bucket, and its values or its first groups with keys above `after`.
@@ -115,13 +121,21 @@ impl<'v> View<'v> {
     ) -> Result<(TenantCells, Fit), Stop> {
         let (mut cells, mut fit) = (TenantCells::default(), Fit::All);
         if let Some(column) = self.of.counted.filter(|_| query.distinct.is_some()) {
-            let members = self.members(&query.filter, column).take(members_max + 1);
-            fit = cells.add_values(&members.collect::<Vec<_>>(), members_max);
+            if query.allows_counts() {
+                let count = self.distinct(&query.filter, column, work)?;
+                cells.values = ValueSet::counted(&[count, count]);
+                if count > DISTINCT_PAIRS_MAX as i64 {
+                    fit = Fit::Nothing;
+                }
+            } else {
+                let members = self.members(&query.filter, column).take(members_max + 1);
+                fit = cells.add_values(&members.collect::<Vec<_>>(), members_max);
+            }
             cells.buckets = vec![None];
         } else if query.filter.is_empty() && !query.by.is_empty() {
             let mut rows = self.candidates(query, after, groups_max);
             rows.sort_by_key(|(key, _)| *key);
-            let group = |(key, cell): (&str, _)| (vec![key.to_owned()], vec![cell]);
+            let group = |(key, cell)| (key, [cell]);
             cells.groups = rows.into_iter().take(groups_max).map(group).collect();
             cells.buckets = vec![cell_of(query, self.all())];
         } else {

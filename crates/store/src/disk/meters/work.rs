@@ -31,6 +31,8 @@ impl From<StoreError> for Stop {
 pub(super) struct Work<'w> {
     rows: AtomicU64,
     gives_up: GivesUp<'w>,
+    /// The threads that decode one tenant's lines; 0 for the calling thread.
+    pub(super) threads: usize,
 }
 
 impl<'w> Work<'w> {
@@ -38,7 +40,19 @@ impl<'w> Work<'w> {
         Self {
             rows: AtomicU64::new(0),
             gives_up,
+            threads: 0,
         }
+    }
+
+    /// Gives up unless the read may be as long as it likes. Only such reads have the memory of a
+    /// long scan, since few of them run at a time.
+    pub(super) fn require_long_scan(&self) -> Result<(), Stop> {
+        (!(self.gives_up)(u64::MAX)).ok_or(Stop::GaveUp)
+    }
+
+    /// The rows that were read so far.
+    pub(super) fn rows(&self) -> u64 {
+        self.rows.load(Ordering::Relaxed)
     }
 
     #[inline]

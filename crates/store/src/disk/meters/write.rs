@@ -1,21 +1,25 @@
 //! Flush and compaction of readings: merges the readings of runs and memtables into one run.
 //!
 //! Invariant: the output is the merge of the inputs, without the erased tenants. Summaries
-//! (pre-aggregated sums) are not merged, but rebuilt from the lines (signed entries).
+//! (pre-aggregated sums) and pointers are not merged, but rebuilt from the lines (signed entries).
 
 use std::sync::Arc;
 
 use super::chunk_writer::ChunkWriter;
 use super::expired_shapes::{ExpiredLines, SHAPES_MAX};
-use super::merge::ChunkMerge;
-use super::records::{BLOCKS_AHEAD, union};
+use super::merge::{BLOCKS_AHEAD, ChunkMerge};
+use super::pointer_writer::{PointerWriter, SORTED_MAX};
+use super::record_merge::RecordMerge;
+use super::records::{union, wide_union};
 use crate::StoreError;
-use crate::disk::chunk::{ChunkRow, Kind, NO_HASH, SortKey};
+use crate::disk::chunk::rows::NARROW_ROWS_MAX;
+use crate::disk::chunk::{ChunkRow, Kind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::{Section, shape_count, tenant_of};
 use crate::disk::run::writer::RunWriter;
+use crate::disk::sorter::{Scratch, Sorter};
 use crate::util::bytes::put_signed;
 use headcount_model::{ErasedTenants, Horizon, Order};
 
@@ -30,6 +34,8 @@ pub(crate) struct Inputs<'i> {
     /// Earlier readings become stubs. Only for a merge of all runs with readings and no memtable:
     /// dropping some of their lines would leave negative counts, which hide tenants from invoices.
     pub(crate) purged_before: Horizon,
+    /// The disk space that temporary files must leave free.
+    pub(crate) spared_bytes: u64,
 }
 
 impl Inputs<'_> {
@@ -52,8 +58,8 @@ impl Inputs<'_> {
         // Shapes count the same values as lines, but are kept and merged by other code.
         let mut unmatched = 0;
         let is_whole = self.write_shapes(output, &mut unmatched, &mut count_row)?
-            && self.write_chunks(Kind::Record, output, &mut unmatched, &mut count_row)?
-            && self.write_chunks(Kind::Line, output, &mut unmatched, &mut count_row)?;
+            && self.write_records(output, &mut count_row)?
+            && self.write_lines(output, &mut unmatched, &mut count_row)?;
         output.assert(
             !is_whole || unmatched == 0,
             "its readings differ from their counts",
@@ -96,26 +102,35 @@ impl Inputs<'_> {
         Ok(true)
     }
 
-    fn write_chunks(
+    /// The records of release 0.4 are converted at the start, not merged.
+    fn runs_with_chunks(&self) -> Vec<Arc<Run>> {
+        let runs = self.runs.iter().filter(|run| run.has_chunks);
+        runs.cloned().collect()
+    }
+
+    fn write_records(
         &self,
-        kind: Kind,
         output: &mut RunWriter,
-        unmatched: &mut i64,
         count_row: &mut impl FnMut() -> Result<bool, StoreError>,
     ) -> Result<bool, StoreError> {
-        let runs = self.runs.iter().filter(|run| run.has_chunks);
-        let mut merge = ChunkMerge::new(kind, runs, self.memory, BLOCKS_AHEAD);
-        let (mut writer, mut buffer) = (ChunkWriter::new(output, kind), Vec::new());
-        let (mut last, start_ms) = (None, self.purged_before.ms());
+        let (runs, start_ms) = (self.runs_with_chunks(), self.purged_before.ms());
+        let scratch = Scratch::new(output.files(), self.spared_bytes);
+        // A first version whose line is dropped needs a stub.
+        let mut merge = RecordMerge::new(&runs, self.memory, &scratch, start_ms);
+        let (mut writer, mut buffer) = (ChunkWriter::new(output, Kind::Record, None), Vec::new());
+        let mut last = None;
         while let Some(tenant) = merge.tenant_after(last.as_ref())? {
             let tenant = &*last.insert(tenant);
             if self.erased.hides(tenant) {
                 continue;
             }
-            merge.seek(tenant, SortKey::of(kind, start_ms, NO_HASH), Order::Asc)?;
+            merge.seek(tenant, SortKey::MIN)?;
             while let Some((key, rows)) = merge.next()? {
                 let has_expired = || start_ms > 0 && rows.iter().any(|row| row.time_ms < start_ms);
-                if kind == Kind::Record && (rows.iter().len() > 1 || has_expired()) {
+                let has_void = || rows.iter().any(|row| row.shape.is_empty());
+                if rows.iter().len() > NARROW_ROWS_MAX && !has_expired() && !has_void() {
+                    wide_union(rows).try_for_each(|row| writer.push(tenant, &row))?;
+                } else if rows.iter().len() > 1 || has_expired() {
                     let mut record = union(rows);
                     record.expire(self.purged_before);
                     for version in record.versions.unordered() {
@@ -131,7 +146,41 @@ impl Inputs<'_> {
             }
             writer.end_tenant(tenant)?;
         }
-        *unmatched = unmatched.wrapping_sub(writer.values);
+        writer.finish().map(|_| true)
+    }
+
+    fn write_lines(
+        &self,
+        output: &mut RunWriter,
+        unmatched: &mut i64,
+        count_row: &mut impl FnMut() -> Result<bool, StoreError>,
+    ) -> Result<bool, StoreError> {
+        let runs = self.runs_with_chunks();
+        let mut merge = ChunkMerge::new(Kind::Line, &runs, self.memory, BLOCKS_AHEAD);
+        // A memtable is charged for its pointers, so a flush needs no temporary file.
+        let sorted_max = if runs.is_empty() {
+            usize::MAX
+        } else {
+            SORTED_MAX
+        };
+        let sorter = Sorter::new(Scratch::new(output.files(), self.spared_bytes), sorted_max);
+        let mut writer = ChunkWriter::new(output, Kind::Line, Some(PointerWriter(sorter)));
+        let (mut last, start) = (None, SortKey::first_at(self.purged_before.ms()));
+        while let Some(tenant) = merge.tenant_after(last.as_ref())? {
+            let tenant = &*last.insert(tenant);
+            if self.erased.hides(tenant) {
+                continue;
+            }
+            merge.seek(tenant, start, Order::Asc)?;
+            while let Some((_, rows)) = merge.next()? {
+                (rows.iter()).try_for_each(|row| writer.push(tenant, &row))?;
+                if !count_row()? {
+                    return Ok(false);
+                }
+            }
+            writer.end_tenant(tenant)?;
+        }
+        *unmatched = unmatched.wrapping_sub(writer.finish()?);
         Ok(true)
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! Invariant: it only reads. If it finds nothing, every key of a run is in the block to which the
 //! index leads, and passes the filter. An index or a filter that is wrong and has a valid checksum
-//! would let a duplicate count twice, and no other check would notice.
+//! would let a duplicate count twice, and no other check would notice. The pointers of a large
+//! tenant are only sampled.
 
 use std::fmt;
 use std::sync::Arc;
@@ -154,7 +155,7 @@ impl Examination {
     fn examine_position(&mut self, files: &dyn Files, manifest: &Manifest) {
         let of_checkpoint = (manifest.checkpoint != 0).then(|| {
             let (number, commit) = (manifest.checkpoint, manifest.commit);
-            checkpoint::read(files, number, commit, manifest.partitioning).err()
+            checkpoint::read(files, number, commit).err()
         });
         let of_epochs = (manifest.epochs != 0)
             .then(|| EpochFile::open(files, manifest.epochs, |_, _| {}).err());
@@ -203,7 +204,9 @@ impl Examination {
         let has_readings = run.has_readings().unwrap_or(true);
         for number in run.blocks()..run.blocks() + run.rows.blocks() {
             if let Err(error) = run.read_blocks(number, 1, &mut block) {
-                let what = if records.contains(&(number - run.blocks())) && has_readings {
+                let at = number - run.blocks();
+                let has_lines = run.has_first_versions && at >= *records.start();
+                let what = if (records.contains(&at) || has_lines) && has_readings {
                     "readings"
                 } else {
                     "only totals, which salvage derives again"

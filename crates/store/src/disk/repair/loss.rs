@@ -42,7 +42,7 @@ impl Intact {
             // Which intact ids the checkpoint counts depends on erasure marks, which may be lost.
             None
         } else {
-            checkpoint::read(files, number, commit, manifest.partitioning)
+            checkpoint::read(files, number, commit)
                 .map(|before| before.items().saturating_sub(self.items).min(keys))
                 .ok()
         };

@@ -30,7 +30,6 @@ pub fn lost_readings(reader: &impl StoreReader) -> Result<Vec<(TenantName, u64)>
             records += u64::from(id != last_id);
             (last_id, next) = (id, readings.next().transpose()?);
         }
-        let ids: u64 = ids.iter().sum();
         if records < ids {
             lost.push((tenant.into(), ids - records));
         }

@@ -10,6 +10,7 @@
 //!
 //! A wrong filter lets an item in a second time. Of such an item only one key is kept.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
@@ -24,6 +25,7 @@ use crate::disk::engine::ingest_keys::KeyBuffer;
 use crate::disk::files::file_kind::last_segment;
 use crate::disk::files::journal::{self, Journal, SegmentReader};
 use crate::disk::files::manifest::{Manifest, RunEntry};
+use crate::disk::meters::spill::SpillConfig;
 use crate::disk::run::block::{self, BLOCK_BYTES, DecodedKeys};
 use crate::disk::run::filters::Filters;
 use crate::disk::run::lookup::Lookups;
@@ -34,7 +36,8 @@ use crate::fs::vfs::Files;
 use crate::state::checkpoint::{self, Image};
 use crate::state::epoch_file;
 use crate::{CommittedState, StoreError};
-use headcount_model::{EpochPosition, GroupName, ItemHash, KEYS_FILE, Position, Sequences};
+use headcount_model::{GroupName, ItemHash, KEYS_FILE};
+use headcount_replication::{EpochPosition, Position, Sequences};
 
 /// Bytes that are copied at once.
 const COPIED_BYTES: u64 = 1 << 20;
@@ -86,7 +89,6 @@ pub fn salvage(
         cluster: Some(identity.cluster),
         counter: identity.counter.clone(),
         adopt: false,
-        partitioning: identity.partitioning,
         now_ms: identity.created_at_ms,
     };
     let mut dir = DataDir::create(to, &owner)?;
@@ -132,18 +134,9 @@ fn salvage_runs(
     to: &Arc<dyn Files>,
     options: &DiskOptions,
 ) -> Result<Salvaged, StoreError> {
-    let mut copies = Copies::new(journaled.keys, &manifest);
+    let mut copies = Copies::new(journaled.keys);
     let filters = Filters::new(options.filters_bytes_max());
-    for entry in &manifest.runs {
-        let filter = filters.make(entry.keys);
-        let writer = RunWriter::create(Arc::clone(to), entry.number, filter)?;
-        let run = copies.copy(&**from, entry.number, writer)?;
-        if run.keys == 0 && !run.has_rows() {
-            to.remove_file(&run::name(entry.number))?
-        } else {
-            copies.runs.push(Arc::new(run))
-        }
-    }
+    copies.copy_runs(&**from, &mut manifest, (to, &filters), options)?;
     let (mut committed, loss) = (copies.committed, copies.intact.loss(&**from, &manifest));
     let items_doubled = copies.intact.items - committed.totals.ids;
     let unfinished = Unfinished {
@@ -165,8 +158,8 @@ fn salvage_runs(
             .runs
             .iter()
             .all(|entry| intact_records::has_all(from, entry));
-    // Totals and lines are not copied: with some of them lost, the remaining signed rows would
-    // revive or negate amounts. Recovery rebuilds them from what is left.
+    // Totals and lines are not copied as such: with some of them lost, the remaining signed rows
+    // would revive or negate amounts. Recovery rebuilds them from the keys and records.
     (manifest.derived, manifest.lines_derived) = (None, None);
     let (has_taken_back, has_horizon) = (manifest.has_deletions, manifest.has_horizon);
     manifest.runs = copies
@@ -237,7 +230,7 @@ struct Copies {
 }
 
 impl Copies {
-    fn new(mut journaled: BTreeMap<GroupName, Vec<ItemHash>>, manifest: &Manifest) -> Self {
+    fn new(mut journaled: BTreeMap<GroupName, Vec<ItemHash>>) -> Self {
         journaled
             .values_mut()
             .for_each(|hashes| hashes.sort_unstable());
@@ -245,18 +238,47 @@ impl Copies {
             journaled,
             runs: Vec::new(),
             lookups: Lookups::default(),
-            committed: CommittedState::new(manifest.partitioning),
+            committed: CommittedState::default(),
             intact: Intact::default(),
         }
     }
 
+    /// Writes what is intact of each run to a run with the same number.
+    fn copy_runs(
+        &mut self,
+        from: &dyn Files,
+        manifest: &mut Manifest,
+        (to, filters): (&Arc<dyn Files>, &Filters),
+        options: &DiskOptions,
+    ) -> Result<(), StoreError> {
+        let next_number = Cell::from_mut(&mut manifest.next_number);
+        let config = SpillConfig {
+            files: to,
+            take_number: &|| Ok(next_number.replace(next_number.get() + 1)),
+            bytes_max: options.meters_bytes_max(),
+        };
+        for entry in &manifest.runs {
+            let filter = filters.make(entry.keys);
+            let mut writer = RunWriter::create(Arc::clone(to), entry.number, filter)?;
+            self.copy_keys(from, entry.number, &mut writer)?;
+            intact_records::copy(from, entry.number, &config, &mut writer)?;
+            let run = writer.finish()?;
+            if run.keys == 0 && !run.has_rows() {
+                to.remove_file(&run::name(entry.number))?
+            } else {
+                self.runs.push(Arc::new(run))
+            }
+        }
+        Ok(())
+    }
+
     /// Writes the intact keys of the run `number` that neither the journal nor an earlier run has.
-    fn copy(
+    fn copy_keys(
         &mut self,
         from: &dyn Files,
         number: u64,
-        mut writer: RunWriter,
-    ) -> Result<Run, StoreError> {
+        writer: &mut RunWriter,
+    ) -> Result<(), StoreError> {
         let mut buffer = KeyBuffer::default();
         read_intact(from, number, |group, hashes| {
             self.intact.add(group, hashes.len());
@@ -267,12 +289,10 @@ impl Copies {
             if buffer.keys.len() < KEYS_AT_ONCE {
                 Ok(())
             } else {
-                self.write_absent(&mut buffer, &mut writer)
+                self.write_absent(&mut buffer, writer)
             }
         })?;
-        self.write_absent(&mut buffer, &mut writer)?;
-        intact_records::copy(from, number, &mut writer)?;
-        writer.finish()
+        self.write_absent(&mut buffer, writer)
     }
 
     /// Empties `buffer`, and writes those of its keys that no earlier run has.
@@ -304,7 +324,7 @@ fn copy_position(
     committed: &mut CommittedState,
 ) -> Result<Option<StoreError>, StoreError> {
     let (number, commit) = (manifest.checkpoint, manifest.commit);
-    let mut before = match checkpoint::read(from, number, commit, manifest.partitioning) {
+    let mut before = match checkpoint::read(from, number, commit) {
         Ok(before) => before,
         Err(damage) => return Ok(Some(damage)),
     };
@@ -380,7 +400,6 @@ fn read_commits(reader: &mut SegmentReader, journaled: &mut Journaled) -> Result
         for (id, last_checksum) in commit.records {
             let sequences = Sequences::up_to(id.sequence);
             journaled.position.set(
-                id.partition,
                 id.epoch,
                 EpochPosition {
                     sequences,

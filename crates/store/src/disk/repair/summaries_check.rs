@@ -9,7 +9,7 @@ use crate::StoreError;
 use crate::disk::chunk::codec::Columns;
 use crate::disk::chunk::summary::{Field, Grouping, SummaryRange};
 use crate::disk::chunk::{Chunk, ChunkRow, Kind, SortKey, amounts, meters_of, names_of};
-use crate::disk::meters::records::BLOCKS_AHEAD;
+use crate::disk::meters::merge::BLOCKS_AHEAD;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
 use headcount_model::{Decimal, Digest, EntryHasher, TenantName, texts_in};

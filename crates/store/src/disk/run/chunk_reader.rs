@@ -1,8 +1,9 @@
 //! Reads a run's chunks (columnar row groups of readings) of one kind.
 //!
-//! Invariant: the reader holds one chunk at a time. Seeks may come in any order, and are cheapest
-//! if they ascend.
+//! Invariant: a seek gives only its tenant's rows, or their range in a shared chunk. The reader
+//! holds at most two chunks. Seeks may come in any order, and are cheapest if they ascend.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::Run;
@@ -11,10 +12,42 @@ use super::chunk_rows::{BEYOND, Bounds, StoredChunk, put_sort_key};
 use super::row_reader::RowReader;
 use super::section::{Section, past, tenant_of};
 use crate::StoreError;
-use crate::disk::chunk::codec::{Columns, Decoder};
+use crate::disk::chunk::codec::{Columns, Decoder, Part};
+use crate::disk::chunk::sharers::Sharers;
 use crate::disk::chunk::{Kind, SortKey};
 use crate::disk::run::legacy_records;
-use headcount_model::TenantName;
+use crate::util::search::partition_point_near;
+use headcount_model::{ErasedTenants, TenantName};
+
+/// A chunk, with the positions of a tenant's rows if it has other tenants' too.
+pub(crate) type Found<T> = (Arc<T>, Option<Range<usize>>);
+
+/// A shared chunk, with the positions of a tenant's rows.
+type SharedRows<T> = (Arc<T>, Range<usize>);
+
+/// The shared chunk that was read last.
+struct SharedChunk<T> {
+    sharers: Sharers,
+    /// No tenant between this one and the first sharer has rows.
+    after: Option<TenantName>,
+    /// Where the last search among the sharers ended.
+    hint: usize,
+    encoded: Vec<u8>,
+    /// `None` until a sharer's rows are needed.
+    decoded: Option<Arc<T>>,
+}
+
+impl<T> SharedChunk<T> {
+    /// The index of the first sharer at or after `tenant`; `None` if `tenant` may be elsewhere.
+    #[inline]
+    fn index_from(&mut self, tenant: &TenantName) -> Option<usize> {
+        self.hint = partition_point_near(&self.sharers, self.hint, |(name, _)| name < tenant);
+        let (next, _) = self.sharers.get(self.hint)?;
+        let is_after = |after: &TenantName| after < tenant;
+        (self.hint > 0 || next == tenant || self.after.as_ref().is_some_and(is_after))
+            .then_some(self.hint)
+    }
+}
 
 /// See the module documentation.
 pub(crate) struct ChunkReader<'r, D: Decoder = Columns> {
@@ -28,6 +61,7 @@ pub(crate) struct ChunkReader<'r, D: Decoder = Columns> {
     tenant: Option<TenantName>,
     prefix: Vec<u8>,
     present: Option<(Arc<D::Output>, Bounds)>,
+    shared: Option<SharedChunk<D::Output>>,
     stored: StoredChunk,
 }
 
@@ -43,6 +77,7 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
             tenant: None,
             prefix: Vec::new(),
             present: None,
+            shared: None,
             stored: StoredChunk::default(),
         }
     }
@@ -73,11 +108,21 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
         &mut self,
         tenant: Option<&TenantName>,
     ) -> Result<Option<TenantName>, StoreError> {
+        if let Some((shared, tenant)) = self.shared.as_mut().zip(tenant)
+            && let Some(at) = shared.index_from(tenant)
+            && let Some((next, _)) = shared.sharers[at..].iter().find(|(name, _)| name > tenant)
+        {
+            return Ok(Some(next.clone()));
+        }
         let section = self.section();
         self.seek_row(match tenant {
             Some(tenant) => past(section.prefix(&[tenant.as_str()])),
             None => section.prefix(&[]),
         })?;
+        if let Some(shared) = self.load_shared(tenant)? {
+            let mut names = shared.sharers.iter().map(|(name, _)| name);
+            return Ok(names.find(|name| Some(*name) > tenant).cloned());
+        }
         let name = |key| TenantName::new(str::from_utf8(tenant_of(key)).ok()?).ok();
         let row = self.rows.bytes().filter(|(key, _)| section.has(key));
         row.map(|(key, _)| name(key).ok_or_else(|| self.rows.bad_row()))
@@ -86,6 +131,96 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
 
     /// The tenant's chunk whose bounds contain `key`; `None` if the tenant has no chunks.
     pub(crate) fn seek(
+        &mut self,
+        tenant: &TenantName,
+        key: SortKey,
+    ) -> Result<Option<Arc<D::Output>>, StoreError>
+    where
+        D::Output: Part,
+    {
+        Ok(self
+            .seek_rows(tenant, key)?
+            .map(|(chunk, rows)| match rows {
+                Some(rows) => Arc::new(chunk.part(rows)),
+                None => chunk,
+            }))
+    }
+
+    /// Like [`Self::seek`], but does not copy the tenant's rows out of a shared chunk.
+    pub(crate) fn seek_rows(
+        &mut self,
+        tenant: &TenantName,
+        key: SortKey,
+    ) -> Result<Option<Found<D::Output>>, StoreError> {
+        if !self.is_among_sharers(tenant) {
+            if let Some(own) = self.seek_own(tenant, key)? {
+                return Ok(Some((own, None)));
+            }
+            self.load_shared(Some(tenant))?;
+        }
+        let found = self.shared_rows(tenant)?;
+        Ok(found.map(|(chunk, rows)| (chunk, Some(rows))))
+    }
+
+    /// The tenant's rows in a shared chunk; `None` if it has none, or chunks of its own.
+    pub(crate) fn seek_shared(
+        &mut self,
+        tenant: &TenantName,
+    ) -> Result<Option<SharedRows<D::Output>>, StoreError> {
+        if !self.is_among_sharers(tenant) {
+            self.seek_row(self.section().prefix(&[tenant.as_str()]))?;
+            self.load_shared(Some(tenant))?;
+        }
+        self.shared_rows(tenant)
+    }
+
+    /// Whether the last shared chunk has the tenant's rows, if there are any.
+    fn is_among_sharers(&mut self, tenant: &TenantName) -> bool {
+        (self.shared.as_mut()).is_some_and(|shared| shared.index_from(tenant).is_some())
+    }
+
+    fn shared_rows(
+        &mut self,
+        tenant: &TenantName,
+    ) -> Result<Option<SharedRows<D::Output>>, StoreError> {
+        self.present = None;
+        let Some(shared) = &mut self.shared else {
+            return Ok(None);
+        };
+        let sharer = shared.index_from(tenant).map(|at| &shared.sharers[at]);
+        let Some((_, rows)) = sharer.filter(|(name, _)| name == tenant) else {
+            return Ok(None);
+        };
+        if shared.decoded.is_none() {
+            let decoded = self.decoder.decode(&shared.encoded, self.kind);
+            shared.decoded = Some(Arc::new(decoded.ok_or_else(|| self.rows.bad_row())?));
+        }
+        Ok(shared.decoded.clone().map(|chunk| (chunk, rows.clone())))
+    }
+
+    /// Reads the current row if it begins a shared chunk. No tenant between `after` and that row
+    /// may have rows.
+    fn load_shared(
+        &mut self,
+        after: Option<&TenantName>,
+    ) -> Result<Option<&SharedChunk<D::Output>>, StoreError> {
+        let row = self.rows.bytes();
+        let Some((key, value)) = row.filter(|(key, _)| self.kind.is_shared(key)) else {
+            return Ok(None);
+        };
+        self.stored.restart(key, value);
+        self.read_pieces()?;
+        let (sharers, encoded) = (self.stored.split_shared()).ok_or_else(|| self.rows.bad_row())?;
+        Ok(Some(self.shared.insert(SharedChunk {
+            sharers,
+            after: after.cloned(),
+            hint: 0,
+            encoded: encoded.to_vec(),
+            decoded: None,
+        })))
+    }
+
+    fn seek_own(
         &mut self,
         tenant: &TenantName,
         key: SortKey,
@@ -106,9 +241,14 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
         }
     }
 
+    /// The bounds of the current chunk, unless that is shared.
+    pub(crate) fn bounds(&self) -> Option<Bounds> {
+        self.present.as_ref().map(|(_, bounds)| *bounds)
+    }
+
     /// Whether the tenant has no chunk besides the current one.
     pub(crate) fn is_at_only_chunk(&self) -> bool {
-        (self.present.as_ref()).is_some_and(|(_, bounds)| bounds.after.or(bounds.last).is_none())
+        (self.bounds()).is_none_or(|bounds| bounds.after.or(bounds.last).is_none())
     }
 
     /// The tenant's chunk after the current chunk.
@@ -156,21 +296,25 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
         self.stored.restart(key, value);
         let (chunk, bounds) = if self.is_legacy() {
             let (chunk, bounds) = legacy_records::read_chunk(&mut self.rows, &self.prefix)?;
+            if let Some(last) = bounds.last {
+                self.passed = self.row_key(last);
+            }
+            self.passed.push(BEYOND);
             (self.decoder.convert(chunk, self.kind), bounds)
         } else {
-            self.read_pieces()?
+            self.read_pieces()?;
+            let decoded = (self.stored).decode(self.prefix.len(), self.kind, self.decoder);
+            decoded.ok_or_else(|| self.rows.bad_row())?
         };
-        self.passed.clone_from(&self.stored.key);
-        if let Some(last) = bounds.last.filter(|_| self.is_legacy()) {
-            self.passed = self.row_key(last);
-        }
-        self.passed.push(BEYOND);
         let chunk = Arc::new(chunk);
         self.present = Some((Arc::clone(&chunk), bounds));
         Ok(Some(chunk))
     }
 
-    fn read_pieces(&mut self) -> Result<(D::Output, Bounds), StoreError> {
+    /// Completes `stored` from the following rows.
+    fn read_pieces(&mut self) -> Result<(), StoreError> {
+        self.passed.clone_from(&self.stored.key);
+        self.passed.push(BEYOND);
         while !self.stored.is_whole() {
             self.rows.advance()?;
             let piece = self.rows.bytes();
@@ -178,8 +322,7 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
             let (_, value) = piece.ok_or_else(|| self.rows.bad_row())?;
             self.stored.value.extend_from_slice(value);
         }
-        let decoded = (self.stored).decode(self.prefix.len(), self.kind, self.decoder);
-        decoded.ok_or_else(|| self.rows.bad_row())
+        Ok(())
     }
 
     /// The error for a chunk whose rows are malformed or out of order.
@@ -194,5 +337,18 @@ impl Run {
     pub(crate) fn chunk_bytes(&self) -> u64 {
         let first = self.rows.block_of(&[Section::Records as u8]);
         (self.rows.blocks() - first) * BLOCK_BYTES as u64
+    }
+
+    /// Whether a shared chunk has rows of a tenant in `erased`. No key need have its name.
+    pub(crate) fn shares_with_any(&self, erased: &ErasedTenants) -> Result<bool, StoreError> {
+        for kind in [Kind::Record, Kind::Line] {
+            let mut reader = ChunkReader::new(self, kind, &Columns::Versions, 1);
+            for tenant in erased.iter().take_while(|_| self.has_first_versions) {
+                if reader.seek_shared(tenant)?.is_some() {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 }

@@ -3,29 +3,38 @@
 //! Invariant: the chunks of one tenant and kind partition the sort key space, so a seek finds the
 //! only chunk for a key. Rows with equal sort keys are in one chunk.
 //!
-//! A key is the [section](super::section), the tenant, a zero byte, the kind (`r`, `l` or `s`), and
-//! the chunk's upper bound: its last sort key (time as a big-endian u64, then the hash), or 0xFF
-//! for the tenant's last chunk. The value is a length prefix (LEB128), the previous chunk's last
-//! sort key (a byte 1 and the key, or a byte 0), and the [encoded](crate::disk::chunk::codec)
-//! chunk. A value that overflows its block is split into pieces. Each later piece is a row whose
-//! key is the chunk's key plus the piece number, a big-endian u32.
+//! A key is the [section](super::section), the tenant, a zero byte, the kind (`r`, `l`, `s`, or `t`
+//! for pointers), and the chunk's upper bound: its last sort key (time as a big-endian u64, then
+//! the hash), or 0xFF for the tenant's last chunk. The value is a length prefix (LEB128), the
+//! previous chunk's last sort key (a byte 1 and the key, or a byte 0), and the
+//! [encoded](crate::disk::chunk::codec) chunk. A value that overflows its block is split into
+//! pieces. Each later piece is a row whose key is the chunk's key plus the piece number, a
+//! big-endian u32.
+//!
+//! A shared chunk has all records or all lines of some consecutive tenants, so no other row lies
+//! between them, and a seek for any of them finds it. Its key has its last tenant, `z` and 0xFF.
+//! Its value is a length prefix and [the tenants with their rows](crate::disk::chunk::sharers).
 
-use super::section::Section;
+use super::section::{SEPARATOR, Section, split, tenant_of};
 use crate::disk::chunk::codec::{Decoder, Encoder};
 use crate::disk::chunk::dimensions::SplitChunk;
+use crate::disk::chunk::sharers::{self, Sharers};
 use crate::disk::chunk::{Kind, SortKey};
 use crate::util::bytes::{Cursor, put_varint};
-use headcount_model::{ITEM_HASH_BYTES, ItemHash};
+use headcount_model::{ITEM_HASH_BYTES, ItemHash, TenantName};
 
 /// A sentinel greater than the first byte of any encoded time or piece number.
 pub(crate) const BEYOND: u8 = 0xff;
+/// Follows the tenant in the key of a shared chunk, and sorts after every kind.
+const SHARED: [u8; 3] = [SEPARATOR, b'z', BEYOND];
+const CONTENT_BYTES_USUAL: usize = 16 << 10;
 const SORT_KEY_BYTES: usize = size_of::<u64>() + ITEM_HASH_BYTES;
 
 impl Kind {
     pub(crate) fn section(self) -> Section {
         match self {
             Self::Record => Section::Records,
-            Self::Line | Self::Summary => Section::Lines,
+            Self::Line | Self::Summary | Self::Pointer => Section::Lines,
         }
     }
 
@@ -36,8 +45,17 @@ impl Kind {
             Self::Record => b'r',
             Self::Line => b'l',
             Self::Summary => b's',
+            Self::Pointer => b't',
         });
         key
+    }
+
+    /// Whether `key` belongs to the first piece of a shared chunk of this kind.
+    #[inline]
+    pub(crate) fn is_shared(self, key: &[u8]) -> bool {
+        matches!(self, Self::Record | Self::Line)
+            && self.section().has(key)
+            && split(key).1 == SHARED
     }
 }
 
@@ -76,26 +94,56 @@ pub(crate) struct StoredChunk {
 }
 
 impl StoredChunk {
-    pub(crate) fn encode(
-        tenant: &str,
+    /// One tenant's chunk, whose rows `encode` appends.
+    pub(crate) fn new(
+        tenant: &TenantName,
         kind: Kind,
-        chunk: &SplitChunk<'_>,
         bounds: Bounds,
-        encoder: &mut Encoder,
+        encode: impl FnOnce(&mut Vec<u8>),
     ) -> Self {
-        let mut key = kind.prefix(tenant);
+        let mut key = kind.prefix(tenant.as_str());
         match bounds.last {
             Some(last) => put_sort_key(&mut key, last),
             None => key.push(BEYOND),
         }
-        let mut content = Vec::with_capacity(chunk.chunk.content_bytes() + 128);
-        content.push(bounds.after.is_some().into());
-        bounds.after.inspect(|key| put_sort_key(&mut content, *key));
-        encoder.encode(chunk, kind, &mut content);
+        Self::with_content(key, |content| {
+            content.push(bounds.after.is_some().into());
+            bounds.after.inspect(|key| put_sort_key(content, *key));
+            encode(content);
+        })
+    }
+
+    /// A shared chunk; `None` if it has no tenants.
+    pub(crate) fn shared(
+        sharers: &Sharers,
+        kind: Kind,
+        chunk: &SplitChunk<'_>,
+        encoder: &mut Encoder,
+    ) -> Option<Self> {
+        let last = sharers.last()?.0.as_str().as_bytes();
+        let key = [&[kind.section() as u8], last, &SHARED].concat();
+        Some(Self::with_content(key, |content| {
+            encoder.put_sharers(sharers, content);
+            encoder.encode(chunk, kind, content);
+        }))
+    }
+
+    fn with_content(key: Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) -> Self {
+        let mut content = Vec::with_capacity(CONTENT_BYTES_USUAL);
+        put(&mut content);
         let mut value = Vec::with_capacity(content.len() + size_of::<u32>());
         put_varint(&mut value, content.len() as u64);
         value.extend_from_slice(&content);
         Self { key, value }
+    }
+
+    /// The tenants and the encoded rows of a shared chunk; `None` if invalid.
+    pub(crate) fn split_shared(&self) -> Option<(Sharers, &[u8])> {
+        let mut cursor = Cursor::new(&self.value);
+        cursor.varint()?;
+        let (sharers, encoded) = sharers::split(cursor.take(cursor.remaining())?)?;
+        let last = sharers.last()?.0.as_str().as_bytes();
+        (last == tenant_of(&self.key)).then_some((sharers, encoded))
     }
 
     /// Whether `rest`, a row key without the prefix of its kind, belongs to a chunk's first piece.

@@ -9,9 +9,8 @@ use std::sync::Arc;
 
 use super::Run;
 use super::block::{self, DecodedKeys, KeyPosition};
-use crate::state::tenants::add_up;
-use crate::{GroupCounts, StoreError};
-use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash, Partitioning, TenantPartitioning};
+use crate::{GroupCount, StoreError};
+use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash};
 
 /// The greatest hash.
 pub(crate) const LAST_HASH: ItemHash = ItemHash([u8::MAX; ITEM_HASH_BYTES]);
@@ -48,41 +47,23 @@ impl LoadedBlock {
 }
 
 impl Run {
-    /// Adds the counts of a tenant to `sum`, which has one for each partition.
-    pub(crate) fn add_counts(
+    /// The number of a group's keys in this run.
+    pub(crate) fn count(
         &self,
         group: &GroupName,
-        partitioning: Partitioning,
-        sum: &mut [u64],
         loaded: &mut LoadedBlock,
-    ) -> Result<(), StoreError> {
+    ) -> Result<u64, StoreError> {
         let first = self.index.block_of(group, &ItemHash([0; _]));
         if let Some(block) = first
             && first == self.index.block_of(group, &LAST_HASH)
         {
             // Fast path for nearly all tenants: all their keys are in one block.
-            let hashes = loaded.hashes_of(self, block, group)?;
-            let of_tenant = partitioning.of_tenant(group.as_str());
-            count(hashes.iter().copied().map(ItemHash), of_tenant, sum);
-            return Ok(());
+            return Ok(loaded.hashes_of(self, block, group)?.len() as u64);
         }
-        let mut from = self.place(group, &ItemHash([0; _]), loaded)?.before;
-        let mut ranges = partitioning.of_tenant(group.as_str()).ranges().peekable();
-        while let Some((partition, _)) = ranges.next() {
-            let to = match ranges.peek() {
-                Some((_, first)) => self.place(group, first, loaded)?.before,
-                None => {
-                    let last = self.place(group, &LAST_HASH, loaded)?;
-                    last.before + u64::from(last.is_there)
-                }
-            };
-            if let Some(sum) = sum.get_mut(usize::from(partition.0)) {
-                // Only damage that no checksum notices makes this negative.
-                *sum += to.saturating_sub(from);
-            }
-            from = to;
-        }
-        Ok(())
+        let from = self.place(group, &ItemHash([0; _]), loaded)?.before;
+        let last = self.place(group, &LAST_HASH, loaded)?;
+        // Only damage that no checksum notices makes this negative.
+        Ok((last.before + u64::from(last.is_there)).saturating_sub(from))
     }
 
     /// The rank of a key among all keys of the run.
@@ -105,22 +86,9 @@ impl Run {
     }
 }
 
-/// Counts the hashes of each partition.
-fn count(
-    hashes: impl ExactSizeIterator<Item = ItemHash>,
-    of_tenant: TenantPartitioning,
-    sums: &mut [u64],
-) {
-    match sums {
-        [sum] => *sum += hashes.len() as u64,
-        sums => hashes.for_each(|hash| sums[usize::from(of_tenant.of(&hash).0)] += 1),
-    }
-}
-
 /// Lists the tenants of a run, ascending.
 struct RunTenants {
     run: Arc<Run>,
-    partitioning: Partitioning,
     loaded: LoadedBlock,
     keys: DecodedKeys,
     /// The next block to load, and the next group in the current block.
@@ -130,15 +98,10 @@ struct RunTenants {
 
 impl RunTenants {
     /// Begins with the first tenant for which `is_before` is false.
-    fn new(
-        run: Arc<Run>,
-        partitioning: Partitioning,
-        is_before: &impl Fn(&str) -> bool,
-    ) -> Result<Self, StoreError> {
+    fn new(run: Arc<Run>, is_before: &impl Fn(&str) -> bool) -> Result<Self, StoreError> {
         let mut tenants = Self {
             next_block: run.index.last_before(is_before),
             run,
-            partitioning,
             loaded: LoadedBlock::default(),
             keys: DecodedKeys::default(),
             group: 0,
@@ -165,22 +128,18 @@ impl RunTenants {
         Ok(true)
     }
 
-    fn next(&mut self) -> Result<Option<GroupCounts>, StoreError> {
+    fn next(&mut self) -> Result<Option<GroupCount>, StoreError> {
         if !self.load()? {
             return Ok(None);
         }
         let (group, hashes) = self.keys.group(self.group);
         let group = group.clone();
         self.group += 1;
-        let mut counts = self.partitioning.zeros();
         if self.group < self.keys.ends.len() {
-            let of_tenant = self.partitioning.of_tenant(group.as_str());
-            count(hashes.iter().copied(), of_tenant, &mut counts);
-            return Ok(Some((group, counts)));
+            return Ok(Some((group, hashes.len() as u64)));
         }
         // The last tenant of a block may have more keys in the next ones.
-        self.run
-            .add_counts(&group, self.partitioning, &mut counts, &mut self.loaded)?;
+        let count = self.run.count(&group, &mut self.loaded)?;
         let last = self.run.index.block_of(&group, &LAST_HASH);
         if let Some(last) = last.filter(|last| *last >= self.next_block) {
             self.next_block = last;
@@ -188,18 +147,18 @@ impl RunTenants {
             self.load()?;
             self.group = 1;
         }
-        Ok(Some((group, counts)))
+        Ok(Some((group, count)))
     }
 }
 
 /// An ascending source of tenants.
 enum Source {
     Run(Box<RunTenants>),
-    Memory(std::vec::IntoIter<GroupCounts>),
+    Memory(std::vec::IntoIter<GroupCount>),
 }
 
 impl Source {
-    fn next(&mut self) -> Result<Option<GroupCounts>, StoreError> {
+    fn next(&mut self) -> Result<Option<GroupCount>, StoreError> {
         match self {
             Self::Run(tenants) => tenants.next(),
             Self::Memory(tenants) => Ok(tenants.next()),
@@ -210,16 +169,15 @@ impl Source {
 /// The tenants of several parts of a store, ascending, with the sums of their counts.
 pub(crate) struct TenantsIter {
     sources: Vec<Source>,
-    heads: BinaryHeap<Reverse<(GroupCounts, usize)>>,
+    heads: BinaryHeap<Reverse<(GroupCount, usize)>>,
 }
 
 impl TenantsIter {
     /// Merges `in_memory`, each ascending, with the tenants of `runs` for which `is_before` is
     /// false.
     pub(crate) fn new(
-        in_memory: Vec<Vec<GroupCounts>>,
+        in_memory: Vec<Vec<GroupCount>>,
         runs: &[Arc<Run>],
-        partitioning: Partitioning,
         is_before: impl Fn(&str) -> bool,
     ) -> Result<Self, StoreError> {
         let in_memory = in_memory.into_iter().map(Vec::into_iter);
@@ -228,7 +186,7 @@ impl TenantsIter {
             heads: BinaryHeap::new(),
         };
         for run in runs {
-            let of_run = RunTenants::new(Arc::clone(run), partitioning, &is_before)?;
+            let of_run = RunTenants::new(Arc::clone(run), &is_before)?;
             tenants.sources.push(Source::Run(Box::new(of_run)));
         }
         for at in 0..tenants.sources.len() {
@@ -244,18 +202,18 @@ impl TenantsIter {
     }
 
     /// Returns the next tenant.
-    pub(crate) fn next(&mut self) -> Result<Option<GroupCounts>, StoreError> {
-        let Some(Reverse(((group, mut sums), at))) = self.heads.pop() else {
+    pub(crate) fn next(&mut self) -> Result<Option<GroupCount>, StoreError> {
+        let Some(Reverse(((group, mut sum), at))) = self.heads.pop() else {
             return Ok(None);
         };
         self.advance(at)?;
         while let Some(Reverse(((other, _), _))) = self.heads.peek()
             && *other == group
-            && let Some(Reverse(((_, counts), at))) = self.heads.pop()
+            && let Some(Reverse(((_, count), at))) = self.heads.pop()
         {
-            add_up(&mut sums, &counts);
+            sum += count;
             self.advance(at)?;
         }
-        Ok(Some((group, sums)))
+        Ok(Some((group, sum)))
     }
 }

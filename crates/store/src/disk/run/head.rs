@@ -47,6 +47,12 @@ const WITH_COLUMNS: Format = Format {
     ..FORMAT
 };
 
+/// Version 8: first versions are only lines, and small tenants share chunks.
+const WITH_FIRST_VERSIONS: Format = Format {
+    version: 8,
+    ..FORMAT
+};
+
 /// Which rows a run has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rows {
@@ -55,6 +61,8 @@ pub(crate) enum Rows {
     Plain,
     /// Also chunks of readings, in the format of release 0.5.
     LegacyChunks,
+    /// Also chunks of readings, with a record of every id.
+    Columns,
     /// Also chunks of readings.
     Chunks,
 }
@@ -65,7 +73,8 @@ impl Rows {
             Self::None => IDS_ONLY,
             Self::Plain => WITH_ROWS,
             Self::LegacyChunks => WITH_CHUNKS,
-            Self::Chunks => WITH_COLUMNS,
+            Self::Columns => WITH_COLUMNS,
+            Self::Chunks => WITH_FIRST_VERSIONS,
         }
     }
 }
@@ -116,7 +125,10 @@ impl Head {
             Err(StoreError::Version { found, .. }) if found == WITH_CHUNKS.version => {
                 Rows::LegacyChunks
             }
-            Err(StoreError::Version { found, .. }) if found > WITH_CHUNKS.version => Rows::Chunks,
+            Err(StoreError::Version { found, .. }) if found == WITH_COLUMNS.version => {
+                Rows::Columns
+            }
+            Err(StoreError::Version { found, .. }) if found > WITH_COLUMNS.version => Rows::Chunks,
             checked => return checked.map(|()| Self::PLAIN),
         };
         file.check_numbered_head(&rows.format(), number)?;

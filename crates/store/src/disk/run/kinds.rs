@@ -8,7 +8,7 @@ use super::Run;
 use super::counts::{LAST_HASH, LoadedBlock, TenantsIter};
 use crate::StoreError;
 use crate::state::key_totals::KeyTotals;
-use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, Partitioning, TenantName};
+use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, TenantName};
 
 impl Run {
     /// The run's key counts by kind.
@@ -64,7 +64,7 @@ pub(crate) fn marked(runs: &[Arc<Run>]) -> Result<ErasedTenants, StoreError> {
     let has_marks = |run: &&Arc<Run>| run.first_kind() <= GroupKind::Mark;
     let runs = Vec::from_iter(runs.iter().filter(has_marks).cloned());
     let is_horizon = |name: &str| GroupKind::try_of(name) == Some(GroupKind::Horizon);
-    let mut groups = TenantsIter::new(Vec::new(), &runs, Partitioning::SINGLE, is_horizon)?;
+    let mut groups = TenantsIter::new(Vec::new(), &runs, is_horizon)?;
     let mut erased = ErasedTenants::default();
     while let Some(tenant) = groups.next()?.and_then(|(group, _)| group.erased()) {
         erased.insert(tenant);

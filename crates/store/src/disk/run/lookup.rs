@@ -110,7 +110,7 @@ impl Lookups {
         }
         for passed in self.passed.chunks(SEARCHED_AT_ONCE) {
             let keys = passed.iter().map(|at| &keys[*at]);
-            let mut searches: SmallVec<[_; SEARCHED_AT_ONCE]> = keys
+            let mut searches: SmallVec<_, SEARCHED_AT_ONCE> = keys
                 .map(|key| Search::new(tenant_of(tenants, key).name, key.hash()))
                 .collect();
             let blocks = run.index.blocks_of(&mut searches).zip(passed);

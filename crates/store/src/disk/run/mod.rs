@@ -77,8 +77,10 @@ pub(crate) struct Run {
     pub(crate) rows: RowIndex,
     pub(crate) filter: Arc<RunFilter>,
     pub(crate) filtered: Filtered,
-    /// Whether it has chunks of readings. Its filter then has the ids of their records too.
+    /// Whether it has chunks of readings. Its filter then has the ids of their versions too.
     pub(crate) has_chunks: bool,
+    /// Whether its lines may be the only copies of first versions.
+    pub(crate) has_first_versions: bool,
     files: Arc<dyn Files>,
     obsolete: AtomicBool,
 }
@@ -158,6 +160,7 @@ impl Run {
             filter,
             filtered: head.filtered,
             has_chunks: head.rows >= Rows::LegacyChunks,
+            has_first_versions: head.rows >= Rows::Chunks,
             files,
             obsolete: AtomicBool::new(false),
         }

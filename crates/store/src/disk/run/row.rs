@@ -11,13 +11,11 @@
 //!
 //! A quarter-hour is its number in three bytes, big-endian so that it sorts.
 
-use super::section::{self, Section};
+use super::section::{self, SEPARATOR, Section, split};
 use crate::state::earliest::Earliest;
 use crate::util::bytes::{Cursor, put_signed};
 use headcount_model::{ItemHash, Quarter};
 
-/// Terminates the tenant name, which has no control characters.
-pub(crate) const SEPARATOR: u8 = 0;
 const ID: u8 = b'e';
 const TOTAL: u8 = b't';
 
@@ -124,13 +122,6 @@ pub(crate) fn quarter_of(key: &[u8]) -> Option<Quarter> {
         [SEPARATOR, TOTAL, time @ ..] if !section::is_of_readings(key) => quarter(time),
         _ => None,
     }
-}
-
-/// Splits a key or a key prefix at the end of its tenant.
-#[inline]
-pub(crate) fn split(key: &[u8]) -> (&[u8], &[u8]) {
-    let end = key.iter().position(|byte| *byte == SEPARATOR);
-    key.split_at(end.unwrap_or(key.len()))
 }
 
 #[inline]

@@ -12,8 +12,8 @@
 use std::ops::{Range, RangeInclusive};
 
 use super::block::common;
-use super::row::split;
 use super::section::Section;
+use super::section::split;
 use crate::util::bytes::Cursor;
 use headcount_model::Quarter;
 

@@ -6,8 +6,9 @@ use std::ops::Range;
 
 use super::Run;
 use super::block::BLOCK_BYTES;
-use super::row::{Row, SEPARATOR};
+use super::row::Row;
 use super::row_block::RowCursor;
+use super::section::SEPARATOR;
 use super::section::{Section, is_of_readings, past};
 use crate::StoreError;
 use headcount_model::ErasedTenants;
@@ -102,9 +103,7 @@ impl<'r> RowReader<'r> {
         }
         let at = (block - self.loaded.start) as usize * BLOCK_BYTES;
         self.cursor.rewind(&self.bytes[at..at + BLOCK_BYTES]);
-        self.step(block)?
-            .then_some(())
-            .ok_or_else(|| self.bad_row())
+        self.step(block)?.ok_or_else(|| self.bad_row())
     }
 
     /// Moves to the next row of the present block, if it has one.
@@ -175,9 +174,9 @@ mod tests {
 
     use super::*;
     use crate::disk::run::filters::RunFilter;
-    use crate::disk::run::row::split;
     use crate::disk::run::row::tests::row;
     use crate::disk::run::row_merge::RowMerge;
+    use crate::disk::run::section::split;
     use crate::disk::run::writer::RunWriter;
     use crate::disk::sim_disk::SimFiles;
     use crate::fs::vfs::Files;

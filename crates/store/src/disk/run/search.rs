@@ -44,7 +44,7 @@ pub(crate) fn narrow<T>(
     is_before: impl Fn(&T, &Search<'_>) -> bool,
 ) {
     let longest = searches.iter().map(|search| search.range.len()).max();
-    for _ in 0..usize::BITS - longest.unwrap_or(0).leading_zeros() {
+    for _ in 0..longest.unwrap_or(0).bit_width() {
         for search in &mut *searches {
             let Range { start, end } = search.range;
             if start < end {

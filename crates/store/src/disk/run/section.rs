@@ -10,13 +10,15 @@
 //! |---|---|---|
 //! | 0xF9, shapes | meter, a zero byte, names of dimensions | a signed count (zigzag LEB128) |
 //! | 0xFD, records | see [`super::chunk_rows`] | a chunk of records |
-//! | 0xFE, lines | the same | a chunk of lines or of their summaries |
+//! | 0xFE, lines | the same | a chunk of lines, of their summaries or of pointers to them |
 //!
 //! Release 0.4 used 0xF8 for [records](super::legacy_records), and 0xF9 to 0xFC for totals.
 
-use super::row::{SEPARATOR, split};
 use crate::util::bytes::{Cursor, put_signed};
 use headcount_model::names_in;
+
+/// Terminates the tenant name, which has no control characters.
+pub(crate) const SEPARATOR: u8 = 0;
 
 /// See the module documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,6 +63,13 @@ pub(crate) fn past(mut prefix: Vec<u8>) -> Vec<u8> {
     prefix.pop();
     prefix.push(SEPARATOR + 1);
     prefix
+}
+
+/// Splits a key or a key prefix at the end of its tenant.
+#[inline]
+pub(crate) fn split(key: &[u8]) -> (&[u8], &[u8]) {
+    let end = key.iter().position(|byte| *byte == SEPARATOR);
+    key.split_at(end.unwrap_or(key.len()))
 }
 
 /// The tenant of a row of any kind.

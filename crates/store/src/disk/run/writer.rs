@@ -97,6 +97,11 @@ impl RunWriter {
         })
     }
 
+    /// The directory of the run.
+    pub(crate) fn files(&self) -> Arc<dyn Files> {
+        Arc::clone(&self.files)
+    }
+
     /// Appends the next keys, which are of one tenant.
     pub(crate) fn push(
         &mut self,
@@ -127,7 +132,7 @@ impl RunWriter {
     /// because the cause may be an input run that is wrong despite its checksums.
     #[inline]
     pub(crate) fn assert(&self, holds: bool, detail: &'static str) -> Result<(), StoreError> {
-        holds.then_some(()).ok_or_else(|| StoreError::Unsound {
+        holds.ok_or_else(|| StoreError::Unsound {
             path: self.files.path(&name(self.number)),
             detail,
         })

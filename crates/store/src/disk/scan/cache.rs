@@ -7,13 +7,13 @@
 use std::collections::VecDeque;
 
 use crate::usage::UsageOf;
-use headcount_model::{Period, Shape, TenantName, Usage};
+use headcount_model::{Period, TenantName, Usage, UsageKind};
 
 /// Limits on the number of results and on their total buckets: about 1 MB.
 const RESULTS_MAX: usize = 256;
 const BUCKETS_MAX: usize = 80_000;
 
-type Question = (TenantName, Period, Shape);
+type Question = (TenantName, Period, UsageKind);
 
 /// The number of reopenings, and the number of keys on which a result depends.
 pub(super) type Stamp = (u64, u64);

@@ -8,7 +8,7 @@ use super::slice::Slice;
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::run::block::number;
 use crate::usage::UsageOf;
-use headcount_model::{GroupKind, GroupName, ItemHash, Shape, split_sightings};
+use headcount_model::{GroupKind, GroupName, ItemHash, UsageKind, split_sightings};
 
 /// Where a group's sightings are counted: the tenant's index in the query, and the number of bucket
 /// boundaries that their time has [passed](headcount_model::Period::passed).
@@ -60,7 +60,7 @@ impl InMemory {
                 });
             }
             let (tenant, quarter) = split_sightings(name.as_str().as_bytes())?;
-            let is_older = asked.shape == Shape::Cohorts && quarter < read.start;
+            let is_older = asked.shape == UsageKind::Cohorts && quarter < read.start;
             (is_older || read.contains(&quarter)).then_some(())?;
             Some(Cell {
                 tenant: place(tenant)?,

@@ -13,7 +13,6 @@ use super::cursor::blocks_between;
 use super::in_memory::InMemory;
 use super::slice::Slice;
 use super::table::IDS_MAX;
-use super::worker::THREADS_MAX;
 use crate::StoreError;
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::run::Run;
@@ -22,8 +21,12 @@ use crate::disk::run::counts::{LAST_HASH, LoadedBlock};
 use crate::disk::sorter::Scratch;
 use crate::usage::UsageOf;
 use headcount_model::{
-    ErasedTenants, GroupKind, GroupName, ItemHash, Quarter, Shape, TenantName, Usage,
+    ErasedTenants, GroupKind, GroupName, ItemHash, Quarter, TenantName, Usage, UsageKind,
 };
+
+/// The most threads of one scan. Each has up to 14 MB: the table or the sorter, copies from the
+/// memtables, and some blocks of each run.
+pub(crate) const THREADS_MAX: usize = 4;
 
 /// The thresholds by which a scan divides its work. Tests lower them.
 #[derive(Debug, Clone, Copy)]
@@ -196,7 +199,7 @@ impl Plan {
             let (voids, mut known) = (plan.voids_in_runs(tenant)?, None);
             extent.sightings += voids;
             extent.ids += voids;
-            if plan.asked.shape == Shape::Cohorts {
+            if plan.asked.shape == UsageKind::Cohorts {
                 let first = tenant.sightings(Quarter::FIRST);
                 extent.older = plan.in_runs(&(first..names.start.clone()))?;
             }

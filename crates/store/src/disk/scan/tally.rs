@@ -6,7 +6,7 @@
 //! Buckets are numbered from 1. A sighting's contribution depends only on its bucket and on its
 //! id's first and last bucket so far, so all shapes take the same single pass.
 
-use headcount_model::{Period, Shape, Usage};
+use headcount_model::{Period, Usage, UsageKind};
 
 /// What was known of an id before a sighting.
 #[derive(Debug, Clone, Copy, Default)]
@@ -22,7 +22,7 @@ pub(super) const NEVER: u16 = u16::MAX;
 
 /// See the module documentation.
 pub(super) struct Tally {
-    shape: Shape,
+    shape: UsageKind,
     buckets: usize,
     total: u64,
     sightings: u64,
@@ -33,11 +33,11 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    pub(super) fn new(period: &Period, shape: Shape) -> Self {
+    pub(super) fn new(period: &Period, shape: UsageKind) -> Self {
         let buckets = period.buckets();
         let cells = match shape {
-            Shape::Cohorts => (buckets + 1) * (buckets + 1),
-            Shape::Plain | Shape::Rolling(_) => buckets + shape.window() + 1,
+            UsageKind::Cohorts => (buckets + 1) * (buckets + 1),
+            UsageKind::Plain | UsageKind::Rolling(_) => buckets + shape.window() + 1,
         };
         Self {
             shape,
@@ -66,7 +66,7 @@ impl Tally {
         if at >= window {
             self.total += last_before(window as u16);
         }
-        if self.shape == Shape::Cohorts {
+        if self.shape == UsageKind::Cohorts {
             let cohorts = &mut self.cells[at * (self.buckets + 1)..];
             for sighting in sightings {
                 cohorts[usize::from(sighting.first.min(now))] += u64::from(sighting.last < now);
@@ -77,7 +77,7 @@ impl Tally {
         let seen = last_before(now);
         let mut add = |at: usize, ids| self.cells[at] = self.cells[at].wrapping_add(ids);
         add(at + window, seen.wrapping_neg());
-        if self.shape == Shape::Plain {
+        if self.shape == UsageKind::Plain {
             return add(at, seen);
         }
         for sighting in sightings {
@@ -88,7 +88,7 @@ impl Tally {
 
     pub(super) fn finish(self) -> Usage {
         let (cells, last) = (&self.cells, self.buckets);
-        let buckets = if self.shape == Shape::Cohorts {
+        let buckets = if self.shape == UsageKind::Cohorts {
             let cohort = |first| (first..=last).map(move |now| cells[now * (last + 1) + first]);
             (1..=last).flat_map(cohort).collect()
         } else {

@@ -22,10 +22,6 @@ use crate::disk::sorter::Sorter;
 use crate::util::threads::on_threads;
 use headcount_model::{ITEM_HASH_BYTES, ItemHash, Usage};
 
-/// The most threads of one scan. Each has up to 14 MB: the table or the sorter, copies from the
-/// memtables, and some blocks of each run.
-pub(crate) const THREADS_MAX: usize = 4;
-
 impl Plan {
     /// Runs the jobs on `threads` new threads or, with 0, on the calling thread. Returns `None` if
     /// `is_cancelled` was set before the end.

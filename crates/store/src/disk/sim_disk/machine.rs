@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use super::{Fault, Random, SimFiles};
+use crate::StoreError;
 use crate::disk::engine::background::{compaction_thread, flush};
 use crate::disk::engine::shared::{Background, Shared};
 use crate::disk::engine::writer::BACKGROUND;
 use crate::disk::{DiskOptions, DiskReader, DiskStore};
 use crate::fs::vfs::Files;
-use crate::{StoreError, StoreShape};
 
 /// The disk of a simulated machine. Clones are the same disk.
 #[derive(Clone)]
@@ -29,9 +29,9 @@ impl SimDisk {
     ///
     /// # Errors
     /// Any [`StoreError`].
-    pub fn open(&self, shape: StoreShape, options: DiskOptions) -> Result<DiskStore, StoreError> {
+    pub fn open(&self, options: DiskOptions) -> Result<DiskStore, StoreError> {
         let files = Arc::new(self.0.of_new_process());
-        DiskStore::recover_files(files, None, shape, options, Background::Waiters)
+        DiskStore::recover_files(files, None, options, Background::Waiters)
     }
 
     /// Opens the store as a new process, like a real one: `spawn` starts its two threads.
@@ -40,12 +40,11 @@ impl SimDisk {
     /// Any [`StoreError`].
     pub fn open_with_threads(
         &self,
-        shape: StoreShape,
         options: DiskOptions,
         mut spawn: impl FnMut(Box<dyn FnOnce() + Send>),
     ) -> Result<DiskStore, StoreError> {
         let files = Arc::new(self.0.of_new_process());
-        let store = DiskStore::recover_files(files, None, shape, options, Background::Threads)?;
+        let store = DiskStore::recover_files(files, None, options, Background::Threads)?;
         for (task, work) in BACKGROUND {
             let shared = Arc::clone(&store.shared);
             spawn(Box::new(move || shared.watched(task, work)));
@@ -54,7 +53,6 @@ impl SimDisk {
     }
 
     /// Copies the disk as it is at this moment, as a snapshot of a running machine does.
-    #[must_use]
     pub fn copy(&self) -> Self {
         Self(self.0.copy())
     }
@@ -92,19 +90,16 @@ impl SimDisk {
     }
 
     /// Flips a bit of one run, if there is one: the medium rots.
-    #[must_use]
     pub fn rot(&self, seed: u64) -> bool {
         self.0.rot(&mut Random(seed))
     }
 
     /// Whether an injected fault has hit a write or a sync of the present process.
-    #[must_use]
     pub fn has_failed(&self) -> bool {
         self.0.has_failed()
     }
 
     /// Whether an injected [`Fault::Crash`] has happened.
-    #[must_use]
     pub fn is_down(&self) -> bool {
         self.0.is_down()
     }

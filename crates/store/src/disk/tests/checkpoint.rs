@@ -9,45 +9,32 @@ use crate::fs::vfs::Files;
 use crate::state::checkpoint::{self, Image};
 use crate::state::frames;
 use crate::{CommittedState, StoreError, WriteBatch};
-use headcount_model::{BatchId, Epoch, Partition, Partitioning, TenantName};
+use headcount_model::TenantName;
+use headcount_replication::{BatchId, Epoch};
 
 const COMMIT: u64 = 77;
 
-fn partitioning() -> Partitioning {
-    Partitioning::new(2).expect("valid")
-}
-
 fn committed() -> impl Strategy<Value = CommittedState> {
     let tenant = ("[a-zé]{1,12}", any::<u32>());
-    let record = (0_u16..2, 0_u128..3, 1_u64..12, any::<u32>());
+    let record = (0_u128..6, 1_u64..12, any::<u32>());
     (
         prop::collection::vec(tenant, 0..30),
         prop::collection::vec(record, 0..30),
         any::<bool>(),
     )
         .prop_map(|(tenants, records, complete)| {
-            let mut committed = CommittedState::new(partitioning());
+            let mut committed = CommittedState::default();
             for (name, items) in tenants {
                 let name = TenantName::new(&name).expect("valid");
                 committed.add_ingested(&name, u64::from(items));
             }
             let mut staged = WriteBatch::default();
-            for (partition, epoch, sequence, checksum) in records {
-                let (partition, epoch) = (Partition(partition), Epoch(epoch));
-                staged.record(
-                    BatchId {
-                        partition,
-                        epoch,
-                        sequence,
-                    },
-                    checksum,
-                );
+            for (epoch, sequence, checksum) in records {
+                let epoch = Epoch(epoch);
+                staged.record(BatchId { epoch, sequence }, checksum);
             }
             staged.set_complete(complete);
-            committed.apply(
-                &staged,
-                &crate::state::tenants::Tenants::with_capacity(0, partitioning()),
-            );
+            committed.apply(&staged, &crate::state::tenants::Tenants::with_capacity(0));
             committed
         })
 }
@@ -58,7 +45,7 @@ fn write(files: &SimFiles, committed: &CommittedState) {
 }
 
 fn read(files: &SimFiles) -> Result<CommittedState, StoreError> {
-    checkpoint::read(files, 5, COMMIT, partitioning())
+    checkpoint::read(files, 5, COMMIT)
 }
 
 proptest! {
@@ -75,7 +62,7 @@ proptest! {
         prop_assert_eq!(again.position().live(), committed.position().live());
         prop_assert_eq!(again.items(), committed.items());
         prop_assert_eq!(again.complete(), committed.complete());
-        prop_assert!(checkpoint::read(&files, 5, COMMIT + 1, partitioning()).is_err());
+        prop_assert!(checkpoint::read(&files, 5, COMMIT + 1).is_err());
 
         let file = files.open(&checkpoint::name(5)).expect("there");
         let mut bytes = vec![0; file.len().expect("known") as usize];
@@ -93,7 +80,7 @@ proptest! {
         prop::collection::vec(0_u8..3, 0..80), 0..4,
     )) {
         let files = SimFiles::new();
-        write(&files, &CommittedState::new(partitioning()));
+        write(&files, &CommittedState::default());
         let file = files.open(&checkpoint::name(5)).expect("there");
         let mut at = frames::HEAD_BYTES as u64;
         for content in contents {

@@ -6,25 +6,18 @@
 use super::super::sim_disk::{Fault, Random, SimDisk};
 use super::super::{DiskOptions, DiskStore};
 use crate::disk::sample::options;
-use crate::{Store, StoreError, StoreReader, StoreShape};
-use headcount_model::{
-    BatchId, Epoch, EpochsDigest, Partition, Partitioning, Position, Requirement,
-};
+use crate::{Store, StoreError, StoreReader};
+use headcount_replication::{BatchId, Epoch, EpochsDigest, Position, Requirement};
 
 fn open(disk: &SimDisk, live_epochs_max: usize) -> Result<DiskStore, StoreError> {
-    let partitioning = Partitioning::SINGLE;
-    disk.open(
-        StoreShape { partitioning },
-        DiskOptions {
-            live_epochs_max,
-            ..options()
-        },
-    )
+    disk.open(DiskOptions {
+        live_epochs_max,
+        ..options()
+    })
 }
 
 fn batch(epoch: u64, sequence: u64) -> BatchId {
     BatchId {
-        partition: Partition(0),
         epoch: Epoch(epoch.into()),
         sequence,
     }
@@ -41,7 +34,7 @@ impl Expected {
     /// Mostly the next batch of an epoch; at times one that leaves a hole, or an old one.
     fn draw(&self, random: &mut Random) -> BatchId {
         let epoch = random.below(25);
-        let part = self.in_doubt.get(Partition(0), Epoch(epoch.into()));
+        let part = self.in_doubt.get(Epoch(epoch.into()));
         let next = part.map_or(0, |part| part.sequences.prefix()) + 1;
         batch(epoch, [next + 1, 1, next][random.below(10).min(2) as usize])
     }

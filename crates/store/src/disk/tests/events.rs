@@ -15,19 +15,17 @@ use crate::disk::sim_disk::{Fault, Random, SimFiles};
 use crate::disk::{DiskStore, count_orphans};
 use crate::fs::vfs::Files;
 use crate::verify::{finer_part, recount};
-use crate::{Store, StoreError, StoreReader, StoreShape};
-use headcount_model::{
-    GroupName, ItemHash, Partition, Partitioning, Position, Quarter, TenantName,
-};
+use crate::{Store, StoreError, StoreReader};
+use headcount_model::{GroupName, ItemHash, Partitioning, Quarter, TenantName};
+use headcount_replication::Position;
 
 type Keys = (GroupName, Vec<ItemHash>);
 type Write = fn(&mut DiskStore, &[Keys]) -> Result<(), StoreError>;
 
 /// Opens a store without threads, so that its operations are the same in every run.
 fn open(files: &SimFiles) -> DiskStore {
-    let partitioning = Partitioning::SINGLE;
-    let (files, shape) = (Arc::new(files.clone()), StoreShape { partitioning });
-    DiskStore::recover_files(files, None, shape, options(), Background::Waiters).expect("opened")
+    let files = Arc::new(files.clone());
+    DiskStore::recover_files(files, None, options(), Background::Waiters).expect("opened")
 }
 
 fn ids(tenant: &str, ids: Range<u32>) -> Keys {
@@ -43,7 +41,7 @@ fn seen(tenant: &str, quarter: u32, range: Range<u32>) -> Keys {
 
 fn commit(store: &mut DiskStore, keys: &[Keys]) -> Result<(), StoreError> {
     for (group, hashes) in keys {
-        store.insert(Partition(0), group, hashes)?;
+        store.insert(group, hashes)?;
     }
     store.commit()
 }

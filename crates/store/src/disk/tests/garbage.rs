@@ -10,7 +10,8 @@ use crate::disk::sim_disk::SimFiles;
 use crate::fs::vfs::{Files, TEMPORARY};
 use crate::verify::recount;
 use crate::{Store, StoreError, StoreReader};
-use headcount_model::{Epoch, ItemHash, Partition};
+use headcount_model::ItemHash;
+use headcount_replication::Epoch;
 
 /// The files of a killed store.
 fn store() -> SimFiles {
@@ -30,7 +31,7 @@ fn items(files: &SimFiles) -> Result<u64, StoreError> {
         .committed()
         .position()
         .live()
-        .get(Partition(0), Epoch(4))
+        .get(Epoch(4))
         .map(|part| part.sequences.last());
     assert_eq!(
         commits,

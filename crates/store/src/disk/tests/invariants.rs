@@ -10,7 +10,8 @@ use crate::disk::files::manifest::Manifest;
 use crate::disk::sample::{count, open, sample};
 use crate::disk::sim_disk::SimFiles;
 use crate::{Store, StoreError};
-use headcount_model::{BatchId, Epoch, ErasedTenants, Partition};
+use headcount_model::ErasedTenants;
+use headcount_replication::{BatchId, Epoch};
 
 fn empty_store() -> DiskStore {
     open(&SimFiles::new()).expect("opened")
@@ -30,7 +31,6 @@ fn a_commit_that_loses_a_recorded_batch_panics() {
     let mut store = empty_store();
     count(&mut store, 0).expect("committed");
     let id = BatchId {
-        partition: Partition(0),
         epoch: Epoch(4),
         sequence: 2,
     };

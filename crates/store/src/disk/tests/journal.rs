@@ -8,8 +8,8 @@ use crate::disk::files::journal::{Journal, SegmentReader, name, spare_name};
 use crate::disk::sim_disk::{Fault, Random, SimFiles};
 use crate::disk::{DiskOptions, DiskStore};
 use crate::fs::vfs::Files;
-use crate::{Key, Store, StoreReader, StoreShape, WriteBatch};
-use headcount_model::{ItemHash, Partition, Partitioning, TenantName};
+use crate::{Key, Store, StoreReader, WriteBatch};
+use headcount_model::{ItemHash, TenantName};
 
 #[test]
 fn a_commit_that_ends_where_its_segment_ends_is_replayed() {
@@ -21,15 +21,12 @@ fn a_commit_that_ends_where_its_segment_ends_is_replayed() {
             journal_ahead_bytes: 64,
             ..DiskOptions::default()
         };
-        let shape = StoreShape {
-            partitioning: Partitioning::SINGLE,
-        };
-        let store = DiskStore::open_files(Arc::new(files.clone()), None, shape, options);
+        let store = DiskStore::open_files(Arc::new(files.clone()), None, options);
         store.expect("the store opens")
     };
     let mut store = open();
     let tenant = TenantName::new("a").expect("valid");
-    let added = store.insert(Partition(0), &tenant, &[ItemHash::of_id("1")]);
+    let added = store.insert(&tenant, &[ItemHash::of_id("1")]);
     assert_eq!(added.expect("inserted"), 1);
     store.commit().expect("committed");
     let (end, bytes) = (store.journal.position(), store.journal.disk_bytes());

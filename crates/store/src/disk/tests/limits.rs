@@ -5,11 +5,12 @@
 use crate::disk::engine::background::flush::RUNS_MAX;
 use crate::disk::engine::background::tiers::MERGED_MAX;
 use crate::disk::files::record::PAYLOAD_BYTES_MAX;
+use crate::disk::sorter::RECORD_BYTES;
 use crate::disk::{
-    COLD_EPOCH_BYTES, DiskOptions, FILES_MAX, LIVE_EPOCHS_MAX_DEFAULT, RUN_KEY_BYTES_MAX,
-    SEGMENT_BYTES_MAX_DEFAULT,
+    DiskOptions, FILES_MAX, LIVE_EPOCHS_MAX_DEFAULT, RUN_KEY_BYTES_MAX, SEGMENT_BYTES_MAX_DEFAULT,
 };
 use crate::state::distinct::EXACT_MAX;
+use crate::state::epoch_file::COLD_EPOCH_BYTES;
 use headcount_model::ITEM_HASH_BYTES;
 
 /// The numbers of the table of limits in a text.
@@ -33,6 +34,7 @@ fn the_documented_limits_are_those_of_the_code() {
         RUNS_MAX as u64,
         FILES_MAX as u64,
         MERGED_MAX as u64,
+        RECORD_BYTES as u64,
     ];
     let manual = include_str!("../../../../../docs/internals/storage.md");
     assert_eq!(

@@ -16,8 +16,8 @@ use crate::disk::run::{FILTER_READ_BYTES, FOOT_BYTES, Run};
 use crate::disk::sim_disk::SimFiles;
 use crate::disk::{DiskOptions, DiskStore};
 use crate::fs::vfs::{Files, RawFile};
-use crate::{KEY_BYTES, Key, Store, StoreReader, StoreShape};
-use headcount_model::{ItemHash, Partition, Partitioning, TenantName};
+use crate::{KEY_BYTES, Key, Store, StoreReader};
+use headcount_model::{ItemHash, TenantName};
 
 const IDS: u64 = 60_000;
 const IDS_PER_COMMIT: u64 = 400;
@@ -36,10 +36,7 @@ fn open_with(files: &SimFiles, memory_bytes_max: usize, segment_bytes_max: u64) 
         journal_ahead_bytes: 4096,
         ..DiskOptions::default()
     };
-    let shape = StoreShape {
-        partitioning: Partitioning::SINGLE,
-    };
-    let store = DiskStore::open_files(Arc::new(files.clone()), None, shape, options);
+    let store = DiskStore::open_files(Arc::new(files.clone()), None, options);
     let store = store.expect("the store opens");
     check_memory(&store);
     store
@@ -68,7 +65,7 @@ fn check_memory(store: &DiskStore) -> u64 {
 fn insert(store: &mut DiskStore, ids: std::ops::Range<u64>) -> u64 {
     let tenant = TenantName::new("a").expect("valid");
     let hashes: Vec<_> = ids.map(|id| ItemHash::of_id(&id.to_string())).collect();
-    let added = store.insert(Partition(0), &tenant, &hashes);
+    let added = store.insert(&tenant, &hashes);
     let added = added.expect("inserted");
     store.commit().expect("committed");
     check_memory(store);
@@ -187,11 +184,8 @@ fn open_with_large_filter(change: impl FnOnce(&dyn RawFile)) -> DiskStore {
         journal_ahead_bytes: 4096,
         ..DiskOptions::default()
     };
-    let shape = StoreShape {
-        partitioning: Partitioning::SINGLE,
-    };
     let files = Arc::new(files);
-    DiskStore::recover_files(files, None, shape, options, Background::Waiters).expect("opened")
+    DiskStore::recover_files(files, None, options, Background::Waiters).expect("opened")
 }
 
 #[test]

@@ -11,8 +11,7 @@ use crate::disk::sim_disk::{Fault, Random, SimFiles};
 use crate::disk::{DiskOptions, DiskStore};
 use crate::fs::vfs::Files;
 use crate::verify::recount;
-use crate::{Store, StoreError, StoreReader, StoreShape};
-use headcount_model::Partitioning;
+use crate::{Store, StoreError, StoreReader};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");
 
@@ -40,11 +39,8 @@ fn open(files: &SimFiles) -> Result<DiskStore, StoreError> {
 }
 
 fn open_with(files: &SimFiles, options: DiskOptions) -> Result<DiskStore, StoreError> {
-    let shape = StoreShape {
-        partitioning: Partitioning::SINGLE,
-    };
     let files = Arc::new(files.clone());
-    DiskStore::recover_files(files, None, shape, options, Background::Waiters)
+    DiskStore::recover_files(files, None, options, Background::Waiters)
 }
 
 #[test]

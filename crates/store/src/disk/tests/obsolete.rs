@@ -10,8 +10,7 @@ use crate::disk::engine::shared::Background;
 use crate::disk::sample::{count, options};
 use crate::disk::sim_disk::{SimFiles, step};
 use crate::fs::vfs::Files;
-use crate::{Store, StoreReader, StoreShape};
-use headcount_model::Partitioning;
+use crate::{Store, StoreReader};
 
 fn runs(files: &SimFiles) -> BTreeSet<String> {
     let names = files.list().expect("listed").into_iter();
@@ -21,12 +20,8 @@ fn runs(files: &SimFiles) -> BTreeSet<String> {
 #[test]
 fn only_the_background_removes_the_files_of_obsolete_runs() {
     let files = SimFiles::new();
-    let shape = StoreShape {
-        partitioning: Partitioning::SINGLE,
-    };
     let background = Background::Waiters;
-    let opened =
-        DiskStore::recover_files(Arc::new(files.clone()), None, shape, options(), background);
+    let opened = DiskStore::recover_files(Arc::new(files.clone()), None, options(), background);
     let mut store = opened.expect("opened");
     let mut items = 0..;
     let mut count_until = |store: &mut DiskStore, is_enough: &dyn Fn(usize) -> bool| {

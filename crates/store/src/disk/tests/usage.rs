@@ -16,10 +16,8 @@ use crate::disk::sim_disk::SimFiles;
 use crate::disk::{DiskOptions, DiskStore};
 use crate::usage::{Scan, UsageOf};
 use crate::util::hash::fold;
-use crate::{Store, StoreReader, StoreShape};
-use headcount_model::{
-    ItemHash, Measure, Partition, Partitioning, Period, Quarter, Shape, TenantName, Usage,
-};
+use crate::{Store, StoreReader};
+use headcount_model::{ItemHash, Measure, Period, Quarter, TenantName, Usage, UsageKind};
 
 /// Each begins with the one before, and the last is too long to be inline.
 const TENANTS: [&str; 3] = ["a", "a ", "a tenant with a very long name"];
@@ -33,9 +31,8 @@ fn open(files: &SimFiles) -> DiskStore {
         journal_ahead_bytes: 4096,
         ..DiskOptions::default()
     };
-    let partitioning = Partitioning::SINGLE;
-    let (files, shape) = (Arc::new(files.clone()), StoreShape { partitioning });
-    DiskStore::open_files(files, None, shape, options).expect("the store opens")
+    let files = Arc::new(files.clone());
+    DiskStore::open_files(files, None, options).expect("the store opens")
 }
 
 fn tenant(at: usize) -> TenantName {
@@ -58,11 +55,7 @@ fn hash(id: u32, common: usize) -> ItemHash {
 /// Commits events. Returns the number of new sightings.
 fn post(store: &mut DiskStore, (at, time, ids): (usize, u32, Range<u32>), common: usize) -> u64 {
     let hashes = Vec::from_iter(ids.map(|id| hash(id, common)));
-    let mut insert = |group| {
-        store
-            .insert(Partition(0), &group, &hashes)
-            .expect("inserts")
-    };
+    let mut insert = |group| store.insert(&group, &hashes).expect("inserts");
     insert(tenant(at).into());
     let new = insert(tenant(at).sightings(quarter(time)));
     store.commit().expect("commits");
@@ -74,7 +67,7 @@ fn asked(tenants: &[usize], boundaries: &[u32], measure: Measure) -> UsageOf {
         tenants: tenants.iter().copied().map(tenant).collect(),
         period: Period::new(boundaries.iter().copied().map(quarter).collect()).expect("valid"),
         measure,
-        shape: Shape::Plain,
+        shape: UsageKind::Plain,
     }
 }
 
@@ -119,9 +112,9 @@ impl Model {
     }
 
     /// The usage of distinct ids in a shape.
-    fn shaped(&self, at: usize, boundaries: &[u32], shape: Shape) -> Usage {
+    fn shaped(&self, at: usize, boundaries: &[u32], shape: UsageKind) -> Usage {
         let of = |boundaries: &[u32], measure| self.usage(at, boundaries, measure).total;
-        let (total, buckets) = if shape == Shape::Cohorts {
+        let (total, buckets) = if shape == UsageKind::Cohorts {
             let active = |new: &[u32], seen: &[u32]| {
                 let counts = |times: &&BTreeSet<u32>| {
                     times
@@ -195,7 +188,7 @@ proptest! {
     ) {
         boundaries.sort_unstable();
         let window = 1 + window.index(boundaries.len() - 1) as u16;
-        let shapes = [Shape::Rolling(window.try_into().expect("positive")), Shape::Cohorts];
+        let shapes = [UsageKind::Rolling(window.try_into().expect("positive")), UsageKind::Cohorts];
         let (files, mut model) = (SimFiles::new(), Model::default());
         let mut store = open(&files);
         for step in steps {
@@ -277,7 +270,7 @@ fn a_long_scan_can_be_cancelled_and_is_remembered_until_its_period_changes() {
 #[test]
 fn remembered_cohorts_lose_an_id_that_turns_out_to_be_older() {
     let (mut store, mut model) = long_history(&SimFiles::new());
-    let (boundaries, shape) = ([2, 10, 38], Shape::Cohorts);
+    let (boundaries, shape) = ([2, 10, 38], UsageKind::Cohorts);
     let plain = asked(&[0], &boundaries, Measure::Distinct);
     let scan = |store: &DiskStore, asked| begin(store, asked, Sizes::default()).finish();
     scan(&store, &plain).expect("intact");

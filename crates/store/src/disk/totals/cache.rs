@@ -12,6 +12,7 @@ use metrics::Counter;
 use parking_lot::Mutex;
 
 use super::entries::Entries;
+use super::pagings::Pagings;
 use super::policy::Budget;
 use super::running_total::Scanned;
 use super::tenant::Tenant;
@@ -30,6 +31,8 @@ pub(crate) struct TotalsCache {
     budget: Budget,
     is_permit_taken: AtomicBool,
     state: Mutex<State>,
+    /// They share the memory of a large seeding, which removes them.
+    pub(crate) pagings: Pagings,
     /// A copy of [`Entries::is_reclaim_due`] that needs no lock.
     is_reclaim_due: AtomicBool,
     hits: Counter,
@@ -47,6 +50,7 @@ impl TotalsCache {
                 entries: Entries::new(budget),
                 gauge: GaugeShare::of(telemetry::ROLLUP_BYTES),
             }),
+            pagings: Pagings::default(),
             is_reclaim_due: AtomicBool::new(false),
             hits: lookups("hit"),
             misses: lookups("miss"),
@@ -124,16 +128,20 @@ impl TotalsCache {
             all.commit(changes);
             erased.iter().for_each(|tenant| all.remove(tenant));
         });
+        self.pagings.commit(changes);
+        self.pagings.remove(|tenant| erased.hides(tenant));
     }
 
     /// Drops the entries of these tenants, whose lines have changed without [`Self::commit`].
     pub(crate) fn remove(&self, tenants: &BTreeSet<TenantName>) {
         self.locked(|all| tenants.iter().for_each(|tenant| all.remove(tenant)));
+        self.pagings.remove(|tenant| tenants.contains(tenant));
     }
 
     /// Removes the texts of expired and cancelled lines. The lock is held for one tenant at a time,
     /// and never while a table is copied.
     pub(crate) fn purge(&self, horizon: Horizon) {
+        self.pagings.remove(|_| true);
         let mut previous = None;
         while let Some(name) = self.locked(|all| all.next_tenant(previous.as_ref())) {
             let rewrites = self.edit(&name, |tenant| {
@@ -150,8 +158,8 @@ impl TotalsCache {
     }
 
     /// Drops all entries, also those that are being seeded. Dropping the result frees them.
-    #[must_use]
     pub(crate) fn clear(&self) -> impl Sized + use<> {
+        self.pagings.remove(|_| true);
         self.locked(|all| std::mem::replace(all, Entries::new(self.budget)))
     }
 
@@ -172,6 +180,7 @@ impl TotalsCache {
 
     /// Evicts a bounded number of entries if the cache is full, and frees all evicted tables.
     pub(crate) fn reclaim(&self) {
+        self.pagings.reclaim();
         if self.is_reclaim_due() {
             drop(self.locked(Entries::take_excess));
         }

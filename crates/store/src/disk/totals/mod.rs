@@ -3,15 +3,19 @@
 //!
 //! A [`table`] has the rows, and a [`running_total`] keeps its table exact. The [`policy`] ranks
 //! the entries of each [`tenant`] for eviction. The [`cache`] shares all [`entries`] among threads.
+//! Where no table serves a read of many pages, its [paging](pagings) keeps a [`slice`](mod@slice).
 //!
 //! Invariant: a total and the page that reads the same total need the same [`Subject`].
 
 mod accounts;
 pub(crate) mod cache;
 mod entries;
+pub(crate) mod keys;
+pub(crate) mod pagings;
 mod permit;
 mod policy;
 mod running_total;
+pub(crate) mod slice;
 pub(crate) mod table;
 mod tenant;
 #[cfg(test)]
@@ -98,9 +102,9 @@ impl<'q> Request<'q> {
         all.filter(|(name, allowed)| allowed.len() != 1 || Some(*name) == self.dimension)
     }
 
-    fn names(&self) -> SmallVec<[&'q String; 4]> {
+    fn names(&self) -> SmallVec<&'q String, 4> {
         let is_key = |name: &&String| self.fixed().all(|(fixed, _)| fixed != *name);
-        let mut names: SmallVec<_> = self.filter.keys().filter(is_key).collect();
+        let mut names: SmallVec<_, _> = self.filter.keys().filter(is_key).collect();
         names.extend(self.dimension);
         names.sort_unstable();
         names

@@ -1,11 +1,9 @@
-//! The permit that a read needs to fill a large table, or to finish a long seeding without its
-//! caller.
+//! The permit that a read needs to fill a large table, to read ahead, or to finish a long seeding
+//! without its caller.
 //!
 //! Invariant: at most one read of a store holds the permit, and one scan of that read uses it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-
-use parking_lot::{Mutex, MutexGuard};
 
 /// One read's claim to its store's permit. Dropping the claim releases the permit.
 pub(crate) struct SeedingPermit<'c> {
@@ -14,7 +12,16 @@ pub(crate) struct SeedingPermit<'c> {
     is_held: AtomicBool,
     has_overflowed: AtomicBool,
     /// A page of many tenants scans on several threads.
-    scan: Mutex<()>,
+    is_reserved: AtomicBool,
+}
+
+/// One scan's use of the permit. Unlike a lock's guard, it may move between the scan's threads.
+pub(crate) struct Reservation<'p>(&'p AtomicBool);
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Release);
+    }
 }
 
 impl<'c> SeedingPermit<'c> {
@@ -23,7 +30,7 @@ impl<'c> SeedingPermit<'c> {
             is_taken,
             is_held: AtomicBool::new(false),
             has_overflowed: AtomicBool::new(false),
-            scan: Mutex::new(()),
+            is_reserved: AtomicBool::new(false),
         }
     }
 
@@ -40,11 +47,9 @@ impl<'c> SeedingPermit<'c> {
     }
 
     /// Lets one scan collect up to a tenant's share of the cache.
-    pub(crate) fn try_reserve(&self) -> Option<MutexGuard<'_, ()>> {
-        if !self.try_acquire() {
-            return None;
-        }
-        self.scan.try_lock()
+    pub(crate) fn try_reserve(&self) -> Option<Reservation<'_>> {
+        let is_free = self.try_acquire() && !self.is_reserved.swap(true, Ordering::Acquire);
+        is_free.then(|| Reservation(&self.is_reserved))
     }
 
     /// Notes that a scan has found no memory. The plain scan that follows fills no table.

@@ -3,12 +3,12 @@
 //! Invariant: adding rows equals adding their lines. So a row is empty only if both its count and
 //! its sum are 0: a corrected amount leaves a count of 0 and the difference.
 
-use std::hash::BuildHasher;
 use std::sync::OnceLock;
 
-use hashbrown::{DefaultHashBuilder, HashTable};
 use smallvec::SmallVec;
 
+use super::Subject;
+use super::keys::{Keys, push_sparingly};
 use headcount_model::{Decimal, ItemHash};
 
 /// A count and a sum, in 32 bytes. A [`Decimal`] field would pad them to 48.
@@ -19,17 +19,20 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
+    #[inline]
     pub(crate) fn new(count: i64, sum: Decimal) -> Self {
         let (whole, fraction) = sum.parts();
         let sum = [whole as u64, (whole >> 64) as u64, fraction];
         Self { count, sum }
     }
 
+    #[inline]
     pub(crate) fn sum(self) -> Decimal {
         let whole = i128::from(self.sum[1]) << 64 | i128::from(self.sum[0]);
         Decimal::from_parts(whole, self.sum[2]).unwrap_or_default()
     }
 
+    #[inline]
     pub(crate) fn plus(self, other: Self) -> Self {
         let count = self.count.wrapping_add(other.count);
         Self::new(count, self.sum() + other.sum())
@@ -52,23 +55,15 @@ pub(crate) fn key_of<'t>(buffer: &mut String, texts: impl Iterator<Item = &'t st
 
 /// Splits a key into the value in `column`, and the key with an empty value there.
 pub(crate) fn split_key(key: &str, column: usize) -> (&str, String) {
-    let mut texts: SmallVec<[_; 4]> = key.split('\0').collect();
+    let mut texts: SmallVec<_, 4> = key.split('\0').collect();
     (std::mem::take(&mut texts[column]), texts.join("\0"))
-}
-
-fn key_at<'k>(keys: &'k str, ends: &[u32], row: u32) -> &'k str {
-    let start = row.checked_sub(1).map_or(0, |before| ends[before as usize]);
-    &keys[start as usize..ends[row as usize] as usize]
 }
 
 /// Totals by key, in order of first appearance.
 #[derive(Clone, Default)]
 pub(crate) struct Table {
-    keys: String,
-    ends: Vec<u32>,
+    keys: Keys,
     totals: Vec<Totals>,
-    index: HashTable<u32>,
-    hasher: DefaultHashBuilder,
     /// The totals of all rows.
     pub(crate) all: Totals,
     /// The number of rows with a positive count.
@@ -80,28 +75,40 @@ pub(crate) struct Table {
 #[derive(Clone, Default)]
 struct Distinct {
     column: usize,
-    /// The number of live values for each [rest of a key](split_key).
-    counts: Table,
+    /// The number of live values for each [rest of a key](split_key). `None` if keys have only the
+    /// one column, so that the live rows are the values.
+    counts: Option<Table>,
     by_key: OnceLock<Vec<u32>>,
     by_hash: OnceLock<Vec<(ItemHash, u32)>>,
 }
 
+impl Distinct {
+    fn new(column: usize, has_rest: bool) -> Box<Self> {
+        Box::new(Self {
+            column,
+            counts: has_rest.then(Table::default),
+            ..Self::default()
+        })
+    }
+}
+
 impl Table {
     pub(crate) fn len(&self) -> u32 {
-        self.ends.len() as u32
+        self.keys.len()
     }
 
     /// The memory in bytes, with both orders even before they exist.
     pub(crate) fn bytes(&self) -> usize {
-        let of_distinct = |of: &Distinct| of.counts.bytes() + 20 * self.ends.len();
-        let rows = self.totals.capacity() * (size_of::<Totals>() + size_of::<u32>());
-        let keys = self.keys.capacity() + self.index.allocation_size();
-        size_of::<Self>() + keys + rows + self.distinct.as_deref().map_or(0, of_distinct)
+        let of_distinct = |of: &Distinct| {
+            of.counts.as_ref().map_or(size_of::<Self>(), Self::bytes) + 20 * self.totals.len()
+        };
+        let rows = self.keys.bytes() + self.totals.capacity() * size_of::<Totals>();
+        size_of::<Self>() + rows + self.distinct.as_deref().map_or(0, of_distinct)
     }
 
+    #[inline]
     pub(crate) fn row(&self, row: u32) -> (&str, Totals) {
-        let key = key_at(&self.keys, &self.ends, row);
-        (key, self.totals[row as usize])
+        (self.keys.get(row), self.totals[row as usize])
     }
 
     /// The rows that are not empty.
@@ -112,9 +119,7 @@ impl Table {
 
     #[inline]
     pub(crate) fn find(&self, key: &str) -> Option<u32> {
-        let hash = (self.len() > 0).then(|| self.hasher.hash_one(key))?;
-        let is_same = |row: &u32| key_at(&self.keys, &self.ends, *row) == key;
-        self.index.find(hash, is_same).copied()
+        self.keys.find(key)
     }
 
     pub(crate) fn get(&self, key: &str) -> Totals {
@@ -122,29 +127,20 @@ impl Table {
     }
 
     /// The row of a key, which is appended if it is new.
+    #[inline]
     pub(crate) fn row_of(&mut self, key: &str) -> u32 {
-        if let Some(row) = self.find(key) {
-            return row;
-        }
-        // Growth by doubling would waste up to half of a tenant's share.
-        if self.totals.len() == self.totals.capacity() {
-            self.totals.reserve_exact(1 + self.totals.len() / 8);
-            self.ends.reserve_exact(1 + self.ends.len() / 8);
-            if let Some(distinct) = &mut self.distinct {
+        let row = self.keys.number(key);
+        if row as usize == self.totals.len() {
+            let grows = self.totals.len() == self.totals.capacity();
+            if let Some(distinct) = self.distinct.as_mut().filter(|_| grows) {
                 (distinct.by_key, distinct.by_hash) = Default::default();
             }
+            push_sparingly(&mut self.totals, Totals::default());
         }
-        if self.keys.len() + key.len() > self.keys.capacity() {
-            self.keys.reserve_exact(key.len() + self.keys.len() / 8);
-        }
-        let row = self.len();
-        self.keys.push_str(key);
-        self.ends.push(self.keys.len() as u32);
-        self.totals.push(Totals::default());
-        let hash = |row: &u32| self.hasher.hash_one(key_at(&self.keys, &self.ends, *row));
-        *self.index.insert_unique(hash(&row), row, hash).get()
+        row
     }
 
+    #[inline]
     pub(crate) fn add_at(&mut self, row: u32, added: Totals) {
         let totals = &mut self.totals[row as usize];
         let was_live = totals.count > 0;
@@ -166,17 +162,19 @@ impl Table {
     #[inline]
     fn count_value(&mut self, row: u32, change: i64) {
         if let Some(of) = self.distinct.as_mut().filter(|_| change != 0)
-            && let (value, rest) = split_key(key_at(&self.keys, &self.ends, row), of.column)
+            && let Some(counts) = &mut of.counts
+            && let (value, rest) = split_key(self.keys.get(row), of.column)
             && !value.is_empty()
         {
-            of.counts.add(&rest, Totals::new(change, Decimal::ZERO));
+            counts.add(&rest, Totals::new(change, Decimal::ZERO));
         }
     }
 
-    /// Starts to count the distinct values in `column`.
-    pub(crate) fn counting(mut self, column: Option<usize>) -> Self {
-        if let Some(column) = column {
-            self.distinct.insert(Box::default()).column = column;
+    /// Starts to count the distinct values of the subject's counted dimension, if it has one.
+    pub(crate) fn counting(mut self, of: &Subject) -> Self {
+        let has_rest = of.names.len() > 1;
+        self.distinct = of.counted.map(|column| Distinct::new(column, has_rest));
+        if has_rest {
             (0..self.len()).for_each(|at| self.count_value(at, (self.row(at).1.count > 0).into()));
         }
         self
@@ -184,7 +182,11 @@ impl Table {
 
     /// The number of live values whose keys have this [rest](split_key).
     pub(crate) fn distinct(&self, rest: &str) -> i64 {
-        (self.distinct.as_ref()).map_or(0, |of| of.counts.get(rest).count)
+        match self.distinct.as_ref().map(|of| &of.counts) {
+            None => 0,
+            Some(None) => self.live - i64::from(self.get("").count > 0),
+            Some(Some(counts)) => counts.get(rest).count,
+        }
     }
 
     /// Whether a table of whole lines, which has no negative count, has an empty row.
@@ -198,8 +200,11 @@ impl Table {
 
     /// The sum of two tables. It counts the distinct values that this table counts.
     pub(super) fn plus_without_empty_rows(&self, other: &Self) -> Self {
-        let column = self.distinct.as_ref().map(|of| of.column);
-        let mut sum = Self::default().counting(column);
+        let distinct = self.distinct.as_ref();
+        let mut sum = Self {
+            distinct: distinct.map(|of| Distinct::new(of.column, of.counts.is_some())),
+            ..Self::default()
+        };
         for (key, totals) in self.rows() {
             let totals = totals.plus(other.get(key));
             if totals != Totals::default() {

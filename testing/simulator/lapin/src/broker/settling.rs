@@ -10,18 +10,18 @@ use super::members::HeldUp;
 use super::{Broker, ChannelId, Content, Queue};
 
 impl Broker {
-    /// The messages that an acknowledgement is about.
+    /// The messages that an acknowledgement is about, each with its queue.
     pub(crate) fn unacknowledged(
         &self,
         id: ChannelId,
         tag: u64,
         is_multiple: bool,
-    ) -> Vec<Arc<Content>> {
+    ) -> Vec<(String, Arc<Content>)> {
         let first = if is_multiple { 0 } else { tag };
         let channel = self.channels.get(&id).into_iter();
         let messages = channel.flat_map(|channel| channel.unacknowledged.range(first..=tag));
         messages
-            .map(|(_, (.., message))| Arc::clone(&message.content))
+            .map(|(_, (queue, _, message))| (queue.clone(), Arc::clone(&message.content)))
             .collect()
     }
 

@@ -9,12 +9,10 @@ use parking_lot::Mutex;
 use super::batch;
 use crate::apply;
 use crate::query::local::CommittedGuard;
-use headcount_model::{ItemHash, KeptGeneration, PartitionCounts, TenantName, TenantRange};
+use headcount_model::{ItemHash, TenantName, TenantRange};
 use headcount_store::memory::{MemoryReader, MemoryStore};
 use headcount_store::usage::{Scan, UsageOf};
-use headcount_store::{
-    PendingRead, Snapshot, Store, StoreError, StoreReader, StoreStats, TenantCounts,
-};
+use headcount_store::{PendingRead, Snapshot, Store, StoreError, StoreReader, TenantCount};
 
 /// A reader of a store that commits the next batch before each read, as under load.
 #[derive(Clone)]
@@ -33,6 +31,8 @@ impl Busy {
 }
 
 impl StoreReader for Busy {
+    crate::test_reader::delegate_to!(reader);
+
     fn committed(&self) -> CommittedGuard<'_> {
         self.commit();
         self.reader.committed()
@@ -56,7 +56,7 @@ impl StoreReader for Busy {
         &self,
         committed: &CommittedGuard<'_>,
         tenants: &[TenantName],
-    ) -> PendingRead<Vec<PartitionCounts>> {
+    ) -> PendingRead<Vec<u64>> {
         self.reader.counts(committed, tenants)
     }
 
@@ -64,7 +64,7 @@ impl StoreReader for Busy {
         &self,
         committed: &CommittedGuard<'_>,
         range: &TenantRange,
-    ) -> PendingRead<Vec<TenantCounts>> {
+    ) -> PendingRead<Vec<TenantCount>> {
         self.reader.list(committed, range)
     }
 
@@ -74,13 +74,5 @@ impl StoreReader for Busy {
 
     fn snapshot(&self) -> Result<Snapshot, StoreError> {
         self.reader.snapshot()
-    }
-
-    fn generation(&self) -> Option<KeptGeneration> {
-        self.reader.generation()
-    }
-
-    fn stats(&self) -> StoreStats {
-        self.reader.stats()
     }
 }

@@ -8,16 +8,18 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use super::*;
 use crate::query::turns::LONG_SCANS_MAX;
-use headcount_model::{KeptGeneration, Measure, Period, Quarter};
+use headcount_model::{Measure, Period, Quarter};
 use headcount_rpc::{Scanned, UsageQuery};
 use headcount_store::usage::{Scan, UsageOf};
-use headcount_store::{Snapshot, StoreError, StoreStats, TenantCounts};
+use headcount_store::{Snapshot, StoreError, TenantCount};
 
 /// A reader whose scans report their start (`true`) and end. A scan for `new` is too large.
 #[derive(Clone)]
 struct Endless(MemoryReader, UnboundedSender<bool>);
 
 impl StoreReader for Endless {
+    crate::test_reader::delegate_to!(0);
+
     fn usage(&self, _: &CommittedGuard<'_>, asked: &UsageOf) -> PendingRead<Scan> {
         let tell = self.1.clone();
         let run = Box::new(move |is_cancelled: &AtomicBool| {
@@ -49,28 +51,16 @@ impl StoreReader for Endless {
         self.0.look_up(at, of, hash)
     }
 
-    fn counts(
-        &self,
-        at: &CommittedGuard<'_>,
-        of: &[TenantName],
-    ) -> PendingRead<Vec<PartitionCounts>> {
+    fn counts(&self, at: &CommittedGuard<'_>, of: &[TenantName]) -> PendingRead<Vec<u64>> {
         self.0.counts(at, of)
     }
 
-    fn list(&self, at: &CommittedGuard<'_>, range: &TenantRange) -> PendingRead<Vec<TenantCounts>> {
+    fn list(&self, at: &CommittedGuard<'_>, range: &TenantRange) -> PendingRead<Vec<TenantCount>> {
         self.0.list(at, range)
     }
 
     fn snapshot(&self) -> Result<Snapshot, StoreError> {
         self.0.snapshot()
-    }
-
-    fn generation(&self) -> Option<KeptGeneration> {
-        self.0.generation()
-    }
-
-    fn stats(&self) -> StoreStats {
-        self.0.stats()
     }
 }
 

@@ -13,12 +13,10 @@ use crate::CounterTask;
 use crate::query::waiting::WAITING_MAX;
 use crate::task::control::Command;
 use headcount_log::{LocalLog, Log, local};
-use headcount_model::{
-    Acceptance, Batch, BatchId, Epoch, ItemHash, Partition, PartitionCounts, Partitioning,
-    Position, Sequence, TenantItems, TenantName,
-};
+use headcount_model::{ItemHash, TenantItems, TenantName};
+use headcount_replication::{Acceptance, Batch, BatchId, Epoch, Position, Sequence};
+use headcount_store::Store;
 use headcount_store::memory::{MemoryReader, MemoryStore};
-use headcount_store::{Store, StoreShape};
 
 mod busy_reader;
 mod long_scans;
@@ -27,9 +25,7 @@ use busy_reader::Busy;
 const LONG: Duration = Duration::from_secs(3_600);
 
 fn start(complete: bool) -> (LocalLog, LocalCounter<MemoryReader>) {
-    let mut store = MemoryStore::new(StoreShape {
-        partitioning: Partitioning::SINGLE,
-    });
+    let mut store = MemoryStore::default();
     store.set_complete(complete);
     store.commit().expect("commits");
     let (log, deliveries) = local();
@@ -48,7 +44,6 @@ fn batch(sequence: Sequence) -> Arc<Batch> {
         hashes: [ItemHash::of_id(&sequence.to_string())].into(),
     };
     let id = BatchId {
-        partition: Partition(0),
         epoch: Epoch(1),
         sequence,
     };
@@ -60,11 +55,11 @@ fn required(sequence: Sequence, wait: Duration) -> ReadRequirement {
         wait,
         ..ReadRequirement::default()
     };
-    requirement.batches.add(Partition(0), Epoch(1), sequence);
+    requirement.batches.add(Epoch(1), sequence);
     requirement
 }
 
-type Counts = Result<Answer<Vec<PartitionCounts>>, QueryError>;
+type Counts = Result<Answer<headcount_rpc::Counts>, QueryError>;
 
 fn counts(
     counter: &LocalCounter<MemoryReader>,
@@ -88,7 +83,7 @@ async fn contains(
 
 async fn count(counter: &LocalCounter<MemoryReader>, requirement: ReadRequirement) -> (u64, bool) {
     let counts = counts(counter, requirement).await.expect("answers");
-    (counts.value[0][0], counts.coverage.partitions[0].1)
+    (counts.value.0[0], counts.coverage.has_batches)
 }
 
 #[tokio::test]
@@ -136,9 +131,7 @@ async fn an_incomplete_counter_covers_nothing() {
 #[tokio::test]
 async fn a_membership_answer_and_its_coverage_share_one_commit() {
     let (_log, counter) = start(true);
-    let mut store = MemoryStore::new(StoreShape {
-        partitioning: Partitioning::SINGLE,
-    });
+    let mut store = MemoryStore::default();
     store.set_complete(true);
     let reader = store.reader();
     let store = Arc::new(Mutex::new(store));
@@ -150,7 +143,7 @@ async fn a_membership_answer_and_its_coverage_share_one_commit() {
         let sequence = next + u64::from(!counted);
         let answer = contains(&counter, sequence, ReadRequirement::default()).await;
         let answer = answer.expect("answers");
-        let covered = answer.coverage.covered.get(Partition(0), Epoch(1));
+        let covered = answer.coverage.covered.get(Epoch(1));
         let covers = covered.is_some_and(|covered| covered.contains(sequence));
         assert!(answer.coverage.is_full());
         assert_eq!(
@@ -224,7 +217,6 @@ impl<'c> Waiting<'c> {
 
 fn proving(sequence: Sequence) -> ReadRequirement {
     let barrier = BatchId {
-        partition: Partition(0),
         epoch: Epoch(9),
         sequence,
     };
@@ -243,7 +235,7 @@ async fn a_commit_wakes_only_the_queries_that_it_concerns() {
         .collect();
     // This query lacks two things: one arrives, the other never will.
     let mut invented = required(7, LONG);
-    invented.batches.add(Partition(0), Epoch(77), 1);
+    invented.batches.add(Epoch(77), 1);
     let invented = Waiting::start(&counter, invented);
     let proves = Waiting::start(&counter, proving(1));
 
@@ -253,7 +245,7 @@ async fn a_commit_wakes_only_the_queries_that_it_concerns() {
     let woken: Vec<_> = waiting.iter().map(Waiting::wakes).collect();
     assert_eq!((woken[0], woken.iter().sum()), (1, 1));
     let first = waiting[0].poll().expect("covered").expect("answers");
-    assert_eq!((first.value[0][0], first.coverage.is_full()), (2, true));
+    assert_eq!((first.value.0[0], first.coverage.is_full()), (2, true));
     for sequence in 3..=51 {
         log.append(batch(sequence)).await.expect("appended");
     }
@@ -276,7 +268,7 @@ async fn a_query_waits_for_one_missing_batch_at_a_time() {
     log.append(batch(2)).await.expect("appended");
     assert_eq!(holes.wakes(), 2);
     let answer = holes.poll().expect("covered").expect("answers");
-    assert_eq!(answer.value, [[3].into()]);
+    assert_eq!(answer.value.0, [3]);
 
     let mut proves = Waiting::start(&counter, proving(1));
     let mut proves_later = Waiting::start(&counter, proving(3));
@@ -294,9 +286,7 @@ async fn a_query_waits_for_one_missing_batch_at_a_time() {
 #[tokio::test]
 async fn snapshots_and_loss_acceptances_wake_waiting_queries() {
     let (log, deliveries) = local();
-    let store = MemoryStore::new(StoreShape {
-        partitioning: Partitioning::SINGLE,
-    });
+    let store = MemoryStore::default();
     let (task, counter) = CounterTask::new("c".into(), 1, store, deliveries);
     let control = task.control();
     tokio::spawn(task.run());
@@ -350,5 +340,5 @@ async fn the_waiter_limit_does_not_block_other_queries() {
     drop(waiting.pop());
     let mut another = Waiting::start(&counter, required(2, LONG));
     log.append(batch(2)).await.expect("appended");
-    assert_eq!(another.answer().await.expect("answers").value, [[2].into()]);
+    assert_eq!(another.answer().await.expect("answers").value.0, [2]);
 }

@@ -4,7 +4,7 @@
 
 use super::*;
 use crate::{Handover, NotHandedOver};
-use headcount_model::{Acceptance, Completes, CounterName};
+use headcount_replication::{Acceptance, Completes, CounterName};
 
 /// Puts a batch into the queue of one counter alone.
 fn deliver(world: &World, at: usize, epoch: u128, sequence: Sequence) {
@@ -129,9 +129,7 @@ async fn a_round_compares_what_changed_since_a_round_that_missed_nothing() {
             wait: TEST_TIMEOUT,
             ..ReadRequirement::default()
         };
-        requirement
-            .batches
-            .add(Partition(0), Epoch(epoch), sequence);
+        requirement.batches.add(Epoch(epoch), sequence);
         let counter = counter.clone();
         async move {
             Replica::coverage(&counter, &requirement)

@@ -15,13 +15,13 @@ use super::*;
 use crate::CounterTask;
 use crate::snapshot::SnapshotEncoder;
 use headcount_log::{AppendError, Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag};
-use headcount_model::{
-    BarrierEpochs, Batch, Entropy, Epoch, ItemHash, NewItems, Partition, Partitioning, Sequence,
-    TenantItems, TenantName,
+use headcount_model::{ItemHash, NewItems, TenantItems, TenantName};
+use headcount_replication::{BarrierEpochs, Batch, Entropy, Epoch, Sequence};
+use headcount_rpc::{
+    Answering, Answers, ErasureReply, ErasureRequest, Query, QueryError, SnapshotStream, Status,
 };
-use headcount_rpc::{Answering, Answers, Query, QueryError, SnapshotStream, Status};
+use headcount_store::Store;
 use headcount_store::memory::{MemoryReader, MemoryStore};
-use headcount_store::{Store, StoreShape};
 
 mod healing;
 
@@ -120,6 +120,14 @@ where
 }
 
 impl Replica for Near {
+    fn growth(&self) -> BoxFuture<'_, Result<headcount_model::Growth, QueryError>> {
+        std::future::ready(Ok(Default::default())).boxed()
+    }
+
+    fn erasure(&self, _: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
+        std::future::ready(Ok(ErasureReply::default())).boxed()
+    }
+
     fn name(&self) -> &str {
         &self.0
     }
@@ -166,7 +174,7 @@ fn barriers(
     epoch: u128,
 ) -> Barriers<MemoryReader, Fanout> {
     let epochs = BarrierEpochs::new(Epoch(epoch), Entropy::default);
-    Barriers::new(own.clone(), log.clone(), epochs, Partitioning::SINGLE).within(TEST_TIMEOUT / 60)
+    Barriers::new(own.clone(), log.clone(), epochs).within(TEST_TIMEOUT / 60)
 }
 
 /// Starts a counter with an empty store that consumes from `queue`.
@@ -175,9 +183,7 @@ fn start_counter(
     complete: bool,
     queue: Queue,
 ) -> (CounterControl, LocalCounter<MemoryReader>, MemoryReader) {
-    let mut store = MemoryStore::new(StoreShape {
-        partitioning: Partitioning::SINGLE,
-    });
+    let mut store = MemoryStore::default();
     store.set_complete(complete);
     store.commit().expect("commits");
     let reader = store.reader();
@@ -275,7 +281,6 @@ impl World {
 
 fn batch(epoch: u128, sequence: Sequence) -> Arc<Batch> {
     let id = BatchId {
-        partition: Partition(0),
         epoch: Epoch(epoch),
         sequence,
     };
@@ -359,7 +364,6 @@ async fn without_a_complete_counter_nobody_becomes_complete() {
     let barriers = BarrierEpochs::new(Epoch(100), Entropy::default);
     for _ in 0..3 {
         let barrier = BatchId {
-            partition: Partition(0),
             epoch: barriers.draw(),
             sequence: 1,
         };

@@ -9,21 +9,16 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-use crate::api::metering::meter_reads::MeterReads;
 use crate::error::Problem;
+use headcount_coordinator::plan::{PAGE_TENANTS_MAX, PlanError, Planner};
 use headcount_coordinator::{Consistency, ReadError, ReadOptions};
 use headcount_model::{
-    Aggregate, Cell, Decimal, Horizon, METER_GROUPS_MAX, MeterPageQuery, MeterQuestion, Period,
-    Quarter, TenantName, TenantSpan,
+    Aggregate, CARRY_DIMENSION, CarryTag, Cell, Decimal, Horizon, METER_GROUPS_MAX, MeterPageQuery,
+    MeterQuestion, Period, Quarter, RESERVED_DIMENSION, TenantName, TenantSpan, split_group_key,
 };
 
 /// No page is read after this time, so that the answer arrives before a client gives up.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(20);
-const PAGE_TENANTS_MAX: usize = 1_000;
-/// The dimension that marks the halves of a carry's pair.
-const CARRY: &str = "carry";
-/// The dimension that is `true` in the estimate of an open reservation.
-const RESERVED: &str = "headcount_reserved";
 
 const WOULD_LOSE: &str = "Nothing was expired: a balance would be lost, because a negative sum or \
     a carried balance would expire without a carry. `headcount expire --dry-run` names the \
@@ -31,25 +26,6 @@ const WOULD_LOSE: &str = "Nothing was expired: a balance would be lost, because 
 const UNCHECKED: &str = "Nothing was expired: there are too many meters, dimensions or readings \
     to check in one request that no balance would be lost. Use `headcount expire`, which has no \
     time limit. To expire without the check, pass force=true.";
-
-/// One half of a carry's pair.
-#[derive(Clone, Copy)]
-enum Half {
-    Out,
-    In,
-}
-
-/// Parses a value of [`CARRY`]. Returns `None` for any other use of that dimension.
-fn parse_tag(text: &str) -> Option<(Half, Horizon)> {
-    let (half, at) = match text.split_once('-')? {
-        ("out", at) => (Half::Out, at),
-        ("in", at) => (Half::In, at),
-        _ => return None,
-    };
-    let instant = at.parse::<Timestamp>().ok()?;
-    let time_ms = u64::try_from(instant.as_millisecond()).ok()?;
-    (instant.to_string() == at).then_some((half, Horizon::at_ms(time_ms)))
-}
 
 /// The amounts of a tenant, or of one value of one of its dimensions.
 #[derive(Default)]
@@ -106,14 +82,14 @@ impl Ledger {
         }
         let total = Aggregate::Sum.value(cells).unwrap_or_default();
         wallet.total = wallet.total + total;
-        let Some((half, at)) = parse_tag(tag) else {
+        let Some(tag) = CarryTag::<Timestamp>::parse(tag) else {
             return;
         };
         self.evidence.is_carried = true;
-        match half {
-            _ if at != horizon => {}
-            Half::Out => wallet.out = Some(wallet.out.unwrap_or_default() + total),
-            Half::In => wallet.into = wallet.into + total,
+        match tag {
+            _ if u64::try_from(tag.at().as_millisecond()) != Ok(horizon.ms()) => {}
+            CarryTag::Out(_) => wallet.out = Some(wallet.out.unwrap_or_default() + total),
+            CarryTag::In(_) => wallet.into = wallet.into + total,
         }
     }
 
@@ -134,7 +110,7 @@ impl Ledger {
 
 /// An expiry from the horizon `start` to `horizon`.
 struct Check<'a> {
-    reads: MeterReads<'a>,
+    planner: Planner<'a>,
     options: ReadOptions,
     start: Horizon,
     horizon: Horizon,
@@ -143,15 +119,14 @@ struct Check<'a> {
 
 /// Fails unless raising the horizon to `asked` keeps every balance.
 pub(super) async fn check(
-    reads: MeterReads<'_>,
+    planner: Planner<'_>,
     asked: Horizon,
-    options: &ReadOptions,
+    mut options: ReadOptions,
 ) -> Result<(), Problem> {
     let deadline = Instant::now() + CHECK_TIME_MAX;
-    let mut options = options.clone();
     options.consistency = Consistency::Strong;
     let names = MeterQuestion::NamesIn(all_tenants());
-    let read = reads.ask(names, options.clone()).await?;
+    let read = planner.ask(names, options.clone()).await?;
     if !read.exact {
         return Err(ReadError::NotCovered.into());
     } else if asked <= read.value.horizon {
@@ -160,7 +135,7 @@ pub(super) async fn check(
         return Err(Problem::balance_at_risk(UNCHECKED));
     }
     let check = Check {
-        reads,
+        planner,
         options,
         start: read.value.horizon,
         horizon: asked,
@@ -183,14 +158,14 @@ impl Check<'_> {
         let all_ms = [self.start.ms(), self.horizon.ms(), Quarter::LAST.start_ms()];
         let tenants = self.evidence(meter, None, &all_ms).await?;
         // Only a carry makes the staying amounts of wallets matter.
-        let boundaries_ms = &all_ms[..2 + usize::from(names.contains(CARRY))];
+        let boundaries_ms = &all_ms[..2 + usize::from(names.contains(CARRY_DIMENSION))];
         if tenants.least_sum < Decimal::ZERO || (tenants.is_carried && tenants.is_unsettled) {
             return Ok(true);
         } else if !tenants.has_expiring {
             return Ok(false);
         }
         for name in names {
-            if name == CARRY || name == RESERVED {
+            if name == CARRY_DIMENSION || name == RESERVED_DIMENSION {
                 continue;
             }
             let wallets = self.evidence(meter, Some(name), boundaries_ms).await?;
@@ -210,7 +185,9 @@ impl Check<'_> {
         dimension: Option<&str>,
         boundaries_ms: &[u64],
     ) -> Result<Evidence, Problem> {
-        let by = dimension.into_iter().chain([CARRY, RESERVED]);
+        let by = dimension
+            .into_iter()
+            .chain([CARRY_DIMENSION, RESERVED_DIMENSION]);
         let asked = query(meter, &Vec::from_iter(by.map(str::to_owned)), boundaries_ms)?;
         let mut ledger = Ledger::default();
         self.each_group(asked, |tenant, key, cells| {
@@ -242,20 +219,20 @@ impl Check<'_> {
         mut each: impl FnMut(&TenantName, &[String], &[Cell]),
     ) -> Result<(), Problem> {
         while Instant::now() < self.deadline {
-            let held = self.reads.page(&asked, self.options.clone()).await;
-            let held = held.map_err(|problem| match problem.expired_before() {
-                Some(_) => Problem::not_ready(
+            let held = self.planner.page(&asked, self.options.clone()).await;
+            let held = held.map_err(|error| match error {
+                PlanError::Read(ReadError::Expired(_)) => Problem::not_ready(
                     "Another expiry has raised the horizon meanwhile. Resend the request.",
                 ),
-                None => problem,
+                error => error.into(),
             })?;
             if !held.read.exact {
                 return Err(ReadError::NotCovered.into());
             }
             let page = &held.read.value.page;
             for (tenant, cells) in &page.tenants {
-                for (key, cells) in &cells.groups {
-                    each(tenant, key, cells);
+                for (key, cells) in cells.groups.iter() {
+                    each(tenant, &split_group_key(key), cells);
                 }
             }
             asked.after.clone_from(&page.end);

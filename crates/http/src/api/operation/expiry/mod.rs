@@ -13,7 +13,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::api::clock;
-use crate::api::metering::meter_reads::MeterReads;
 use crate::api::openapi_types::{ChangeProblems, HeldParam, KeyProblems, ReadProblems};
 use crate::app::App;
 use crate::connection::caller::Caller;
@@ -25,7 +24,8 @@ use crate::request::params::QueryParams;
 use crate::response::{Whole, json};
 use headcount_calendar::{Numbers, TimeError, UtcTime, event_quarter, parse_instant_ms};
 use headcount_coordinator::{PartitionedCoordinator, ReadError, ReadOptions};
-use headcount_model::{Horizon, Token};
+use headcount_model::Horizon;
+use headcount_replication::Token;
 use headcount_runtime::clock::now_ms;
 
 /// The least age of a horizon. A mistyped year must not expire the readings that arrive now.
@@ -179,12 +179,9 @@ pub(crate) async fn post_expire(
     let options = query.read_options(coordinator.partitioning())?;
     // Dry runs with many dates would tell a key that may not read when credits were bought.
     if !is_forced && (!is_dry_run || grant.may_read()) {
-        let reads = MeterReads {
-            app: &app,
-            caller: &caller,
-            grant: &grant,
-        };
-        balances::check(reads, asked, &options).await?;
+        let planner = app.planner(&grant);
+        let check = |options| balances::check(planner, asked, options);
+        caller.plan(options.clone(), check).await?;
     }
     if is_dry_run {
         return Ok(json(&ExpireAnswer {
@@ -222,7 +219,7 @@ pub(crate) async fn get_expire(
     let coordinator = &app.coordinator;
     let options = query.read_options(coordinator.partitioning())?;
     let horizon = move |options| async move { coordinator.horizon(&options).await };
-    let read = caller.read(options, horizon).await?;
+    let read = caller.plan(options, horizon).await?;
     Ok(json(&HorizonAnswer {
         expired_before: read.value,
         exact: read.exact,

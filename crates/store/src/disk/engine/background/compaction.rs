@@ -23,6 +23,7 @@ use super::tiers::{StoreSize, Tiers};
 use crate::StoreError;
 use crate::disk::engine::shared::{Shared, Version};
 use crate::disk::files::manifest::RunEntry;
+use crate::disk::meters::pointer_writer::scratch_bytes;
 use crate::disk::meters::write::{Inputs, ROWS_BETWEEN_CHECKS};
 use crate::disk::run::merge_iter::{KEYS_AT_ONCE, MergeIter, Source};
 use crate::disk::run::row_merge::RowMerge;
@@ -57,7 +58,8 @@ pub(super) fn has_space(shared: &Shared, numbers: &[u64]) -> bool {
         .runs
         .iter()
         .filter(|run| numbers.contains(&run.number));
-    let bytes: u64 = inputs.map(|run| run.disk_bytes()).sum();
+    let scratch = scratch_bytes(inputs.clone(), shared.committed.read().reading_ids());
+    let bytes = scratch + inputs.map(|run| run.disk_bytes()).sum::<u64>();
     let with_reserve = bytes.saturating_add(shared.options.reserve_bytes());
     // If the space is unknown, the attempt decides.
     !is_hopeless(shared) && shared.has_space(with_reserve).unwrap_or(true)
@@ -243,6 +245,12 @@ impl<'m> Merge<'m> {
             memory: &[],
             erased: &self.erased,
             purged_before: self.purged_before,
+            // In a full store, a purge has released the reserves for itself.
+            spared_bytes: if shared.is_full() {
+                0
+            } else {
+                shared.options.reserve_bytes()
+            },
         };
         let is_whole = readings.write_while(&mut output, || {
             self.note_progress(ROWS_BETWEEN_CHECKS);

@@ -243,6 +243,7 @@ fn write_run(shared: &Shared, flush: &Flush, number: u64) -> Result<Option<Run>,
         memory: &[meters],
         erased,
         purged_before: Horizon::NONE,
+        spared_bytes: 0,
     };
     readings.write(&mut writer)?;
     writer.finish().map(Some)

@@ -25,6 +25,7 @@ use super::purge_space::{Cost, stale_runs};
 use crate::StoreError;
 use crate::disk::engine::shared::purge_state::ReadingsPurge;
 use crate::disk::engine::shared::{Background, Shared};
+use crate::disk::meters::pointer_writer::scratch_bytes;
 use crate::disk::run::{Run, kinds};
 use headcount_model::{ErasedTenants, Horizon};
 
@@ -52,7 +53,7 @@ pub(crate) fn step(shared: &Shared) {
         }
         Err(error) if error.is_full() && has_obsolete => shared.state().purge.awaits_readers = true,
         Err(error) => {
-            shared.state().purge.end(Some(error.to_string()));
+            shared.state().purge.end(Some(&error));
             if !error.is_full() {
                 shared.fail(error);
             }
@@ -64,7 +65,8 @@ pub(crate) fn step(shared: &Shared) {
 /// Returns whether anything was rewritten.
 fn rewrite_next(shared: &Shared, reopening: &ErasedTenants) -> Result<bool, StoreError> {
     let runs = shared.version().runs.clone();
-    let stale = stale_runs(&runs, &kinds::marked(&runs)?)?;
+    let reading_ids = shared.committed.read().reading_ids();
+    let stale = stale_runs(&runs, &kinds::marked(&runs)?, reading_ids)?;
     shared.state().purge.keys_left = stale.iter().map(|(_, run)| run.keys).sum();
     let steps = Vec::from_iter(stale.iter().map(|(cost, _)| *cost));
     let cheapest = stale.into_iter().next();
@@ -85,7 +87,7 @@ fn rewrite_next(shared: &Shared, reopening: &ErasedTenants) -> Result<bool, Stor
     if with_marks.is_empty() {
         return Ok(false);
     }
-    let cost = Cost::of_runs(&with_marks, 0);
+    let cost = Cost::of_runs(&with_marks, 0, reading_ids);
     rewrite(shared, &with_marks, &[cost], reopening)
 }
 
@@ -101,19 +103,20 @@ fn merge_readings(shared: &Shared, due: ReadingsPurge) -> Result<(), StoreError>
     runs.retain(|run| run.has_chunks);
     // A single run has no replaced versions, because a flush merges too.
     if runs.len() > 1 || !(runs.is_empty() || horizon.is_none()) {
-        // A reading is read three times: as a key, a record and a line.
+        // A reading is read twice: as a key and as a line.
         let (keys, readings) = (
             runs.iter().map(|run| run.keys),
             shared.committed.read().reading_ids(),
         );
-        shared.state().purge.keys_left = keys.sum::<u64>() + 2 * readings;
+        shared.state().purge.keys_left = keys.sum::<u64>() + readings;
         // Waiting for another store would make a simulation depend on its timing.
         let turn = (shared.background == Background::Threads).then(|| MERGING.try_lock());
         if matches!(turn, Some(None)) {
             shared.wait_until(&mut shared.state(), Instant::now() + TURN_WAIT_MAX);
             return Ok(());
         }
-        let bytes = runs.iter().map(|run| run.disk_bytes()).sum();
+        let copy = runs.iter().map(|run| run.disk_bytes()).sum::<u64>();
+        let bytes = copy + scratch_bytes(&runs, readings);
         shared.beside_reserves(bytes, || {
             compaction::rewrite(shared, &runs, &ErasedTenants::default(), horizon)
         })?;

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use crate::StoreError;
 use crate::disk::FLUSH_BYTES;
 use crate::disk::engine::shared::Shared;
+use crate::disk::meters::pointer_writer::scratch_bytes;
 use crate::disk::run::Run;
 use crate::disk::run::block::BLOCK_BYTES;
 use headcount_model::{ErasedTenants, ITEM_HASH_BYTES};
@@ -27,15 +28,16 @@ pub(crate) struct Cost {
 }
 
 impl Cost {
-    /// The cost of writing `runs` again without `hidden` of their keys.
-    pub(crate) fn of_runs(runs: &[Arc<Run>], hidden: u64) -> Self {
+    /// The cost of writing `runs` again without `hidden` of their keys, in a store that has
+    /// `reading_ids`.
+    pub(crate) fn of_runs(runs: &[Arc<Run>], hidden: u64, reading_ids: u64) -> Self {
         let sum = |of: fn(&Run) -> u64| runs.iter().map(|run| of(run)).sum::<u64>();
         let (keys, blocks) = (sum(|run| run.keys), sum(Run::blocks));
         let names = (blocks * BLOCK_BYTES as u64).saturating_sub(keys * ITEM_HASH_BYTES as u64);
         let rows = sum(|run| run.rows.blocks() * BLOCK_BYTES as u64 + run.rows.bytes());
         Self {
             keys: keys.saturating_sub(hidden),
-            other_bytes: names + rows + FLUSH_BYTES,
+            other_bytes: names + rows + scratch_bytes(runs, reading_ids) + FLUSH_BYTES,
             freed_bytes: sum(Run::disk_bytes),
         }
     }
@@ -54,16 +56,18 @@ impl Cost {
 pub(crate) fn stale_runs(
     runs: &[Arc<Run>],
     erased: &ErasedTenants,
+    reading_ids: u64,
 ) -> Result<Vec<(Cost, Arc<Run>)>, StoreError> {
     let mut stale = Vec::new();
     for run in runs {
         let hidden = run.hidden(erased)?.all();
         let (mut cost, rows) = (
-            Cost::of_runs(std::slice::from_ref(run), hidden),
+            Cost::of_runs(std::slice::from_ref(run), hidden, reading_ids),
             run.hidden_rows(erased)?,
         );
         cost.other_bytes -= rows.unwrap_or(0);
-        stale.extend((hidden > 0 || rows.is_some()).then(|| (cost, Arc::clone(run))));
+        let is_stale = hidden > 0 || rows.is_some() || run.shares_with_any(erased)?;
+        stale.extend(is_stale.then(|| (cost, Arc::clone(run))));
     }
     stale.sort_by_key(|(cost, _)| cost.bytes_max());
     Ok(stale)

@@ -15,7 +15,7 @@ const FANOUT: u64 = 4;
 /// third of the rewrites, and leaves about 50 % more runs.
 const READINGS_FANOUT: u64 = 8;
 /// With fewer bytes of chunks, the rewrites cost too little to matter. Tests reach both fanouts.
-const CHUNK_BYTES_MIN: u64 = if cfg!(test) { 256 << 10 } else { 8 << 20 };
+const CHUNK_BYTES_MIN: u64 = if cfg!(test) { 256 << 10 } else { 4 << 20 };
 /// Number of keys at which the second tier begins, divided by the fanout. It must not depend on the
 /// size of a memtable: flushes may be much smaller, and all runs of the lowest tier are rewritten
 /// each time that the tier is full.
@@ -38,7 +38,7 @@ pub(super) struct Tiers {
 
 impl Tiers {
     pub(super) fn new(size: &StoreSize, memtable_keys: u64) -> Self {
-        let has_mostly_readings = size.chunk_bytes >= CHUNK_BYTES_MIN.max(size.bytes / 2);
+        let has_mostly_readings = size.chunk_bytes >= CHUNK_BYTES_MIN.max(size.bytes / 3);
         // Flushes stall at the limit, so half of it stays free for a backlog of compactions.
         let has_room = size.runs < RUNS_MAX / 2;
         Self {
@@ -89,7 +89,7 @@ mod tests {
             };
             Tiers::new(&size, 1).fanout
         };
-        let stores = [(31, 900, 800), (32, 900, 800), (5, 900, 400), (5, 4, 4)];
+        let stores = [(31, 900, 800), (32, 900, 800), (5, 900, 250), (5, 4, 4)];
         assert_eq!(stores.map(fanout), [8, 4, 4, 4]);
     }
 

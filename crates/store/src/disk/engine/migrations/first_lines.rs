@@ -55,8 +55,8 @@ fn former_runs(store: &Recovered) -> Result<Option<Vec<Arc<Run>>>, StoreError> {
     Ok((has_more || !former.is_empty()).then_some(former))
 }
 
-/// Estimates the disk space for the conversion: the copied runs, plus records and lines, first in a
-/// spill and then in their run. Each of these four is at most 3/4 the size of the legacy records.
+/// Estimates the disk space for the conversion: the copied runs, plus lines and any records, first
+/// in a spill and then in their run. Each of these four is at most 3/4 of the legacy records.
 pub(crate) fn needed_bytes(store: &Recovered) -> Result<u64, StoreError> {
     let of_run = |run: &Arc<Run>| {
         let records = run.rows.blocks_of(run.records_section());

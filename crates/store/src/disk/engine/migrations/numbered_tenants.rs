@@ -89,7 +89,7 @@ fn write(
         runs: Vec::new(),
         ..former.clone()
     };
-    let committed = CommittedState::new(former.partitioning);
+    let committed = CommittedState::default();
     let filters = Filters::new(options.filters_bytes_max());
     let empty = Recovered::without_journal(manifest, committed, Vec::new(), filters);
     let (files, hold) = (Arc::clone(files), Weak::clone(hold));
@@ -192,7 +192,7 @@ fn write_run(
     ingest: &mut IngestKeys,
     number: u64,
 ) -> Result<(Run, CommittedState), StoreError> {
-    let mut committed = CommittedState::new(shared.partitioning);
+    let mut committed = CommittedState::default();
     let mut keys = ingest.stream(shared)?;
     let filter = shared.filters.make(ingest.keys_max());
     let mut writer = RunWriter::create(Arc::clone(&shared.files), number, filter)?;

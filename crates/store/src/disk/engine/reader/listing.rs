@@ -8,9 +8,8 @@ use std::sync::Arc;
 use crate::disk::engine::shared::Version;
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::run::counts::TenantsIter;
-use crate::state::tenants::take_off;
-use crate::{CommittedState, GroupCounts, StoreError, TenantCounts};
-use headcount_model::{ErasedTenants, GroupKind, GroupName, Partitioning, TenantName, TenantRange};
+use crate::{CommittedState, GroupCount, StoreError, TenantCount};
+use headcount_model::{ErasedTenants, GroupKind, GroupName, TenantName, TenantRange};
 
 /// The minimum number of groups per read if some may be filtered out. Each read costs a pass over
 /// the names in the memtables.
@@ -20,7 +19,6 @@ const GROUPS_AT_ONCE_MIN: usize = 1_024;
 pub(crate) struct ListedCommit {
     version: Arc<Version>,
     views: Vec<MemtableView>,
-    partitioning: Partitioning,
     erased: Arc<ErasedTenants>,
     has_voids: bool,
     has_readings: bool,
@@ -32,7 +30,6 @@ impl ListedCommit {
         Self {
             views: version.memtables().map(MemtableView::of).collect(),
             version,
-            partitioning: committed.partitioning(),
             erased: Arc::clone(committed.erased()),
             has_voids: committed.voids() > 0,
             has_readings: committed.reading_ids() > 0,
@@ -45,12 +42,12 @@ impl ListedCommit {
     }
 
     /// The tenants of `range` that have items or readings.
-    pub(crate) fn list(&self, range: &TenantRange) -> Result<Vec<TenantCounts>, StoreError> {
+    pub(crate) fn list(&self, range: &TenantRange) -> Result<Vec<TenantCount>, StoreError> {
         let mut listed = self.with_items(range)?;
         if self.has_readings {
-            let zeros = |tenant| (tenant, self.partitioning.zeros());
+            let zeros = |tenant| (tenant, 0);
             listed.extend(self.with_readings(range)?.into_iter().map(zeros));
-            // The sort is stable, so deduplication keeps a tenant's counts, not its zeros.
+            // The sort is stable, so deduplication keeps a tenant's count, not the 0.
             listed.sort_by(|(one, _), (other, _)| one.cmp(other));
             listed.dedup_by(|(one, _), (other, _)| one == other);
             listed.truncate(range.limit);
@@ -83,7 +80,7 @@ impl ListedCommit {
         Ok(listed)
     }
 
-    fn with_items(&self, range: &TenantRange) -> Result<Vec<TenantCounts>, StoreError> {
+    fn with_items(&self, range: &TenantRange) -> Result<Vec<TenantCount>, StoreError> {
         let (mut listed, mut rest) = (Vec::new(), range.clone());
         while listed.len() < range.limit {
             let is_in = |name: &GroupName| name.as_str().starts_with(&range.prefix);
@@ -96,7 +93,7 @@ impl ListedCommit {
                 self.take_off_voids(&mut page)?;
             }
             let page = page.into_iter();
-            listed.extend(page.filter_map(|(name, counts)| Some((name.into_tenant()?, counts))));
+            listed.extend(page.filter_map(|(name, count)| Some((name.into_tenant()?, count))));
             if is_last {
                 break;
             }
@@ -106,8 +103,8 @@ impl ListedCommit {
     }
 
     /// Subtracts voids from the id counts of a sorted page, and drops tenants with no items left.
-    fn take_off_voids(&self, page: &mut Vec<GroupCounts>) -> Result<(), StoreError> {
-        let voids_of = |(name, _): &GroupCounts| GroupName::of_voids(name.tenant());
+    fn take_off_voids(&self, page: &mut Vec<GroupCount>) -> Result<(), StoreError> {
+        let voids_of = |(name, _): &GroupCount| GroupName::of_voids(name.tenant());
         let (Some(mut from), Some(last)) = (page.first().map(voids_of), page.last().map(voids_of))
         else {
             return Ok(());
@@ -123,7 +120,7 @@ impl ListedCommit {
             for (name, voids) in voids {
                 let tenant = name.tenant().as_str();
                 if let Ok(at) = page.binary_search_by(|(listed, _)| listed.as_str().cmp(tenant)) {
-                    take_off(&mut page[at].1, &voids);
+                    page[at].1 = page[at].1.saturating_sub(voids);
                 }
             }
             match next {
@@ -131,7 +128,7 @@ impl ListedCommit {
                 None => break,
             }
         }
-        page.retain(|(_, counts)| counts.iter().any(|count| *count > 0));
+        page.retain(|(_, count)| *count > 0);
         Ok(())
     }
 
@@ -141,10 +138,10 @@ impl ListedCommit {
         is_before: impl Fn(&str) -> bool,
         is_in: impl Fn(&GroupName) -> bool,
         limit: usize,
-    ) -> Result<Vec<GroupCounts>, StoreError> {
+    ) -> Result<Vec<GroupCount>, StoreError> {
         let in_memory = self.views.iter().map(|view| view.list(&is_before, limit));
         let runs = &self.version.runs;
-        let mut all = TenantsIter::new(in_memory.collect(), runs, self.partitioning, &is_before)?;
+        let mut all = TenantsIter::new(in_memory.collect(), runs, &is_before)?;
         let mut groups = Vec::new();
         while groups.len() < limit
             && let Some(next) = all.next()?

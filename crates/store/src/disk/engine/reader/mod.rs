@@ -29,17 +29,17 @@ use crate::disk::run::counts::{LoadedBlock, TenantsIter};
 use crate::disk::run::lookup::{AskedTenant, Lookups};
 use crate::disk::run::merge_iter::{MergeIter, Source};
 use crate::disk::scan::plan::Sizes;
-use crate::state::tenants::{TenantsCopy, add_up, take_off};
+use crate::state::tenants::TenantsCopy;
 use crate::usage::{MayContinue, Scan, UsageOf};
 use crate::{
-    AllCounts, CommittedState, Key, PendingRead, Snapshot, StoreError, StoreReader, StoreShape,
-    StoreStats, StoredPosition, TenantCounts, TenantNumber,
+    AllCounts, CommittedState, Key, PendingRead, Snapshot, StoreError, StoreReader, StoreStats,
+    StoredPosition, TenantCount, TenantNumber,
 };
 use headcount_model::{
-    AskedItems, FoundItems, GroupName, Growth, Horizon, ItemHash, ItemHashes, KeptGeneration,
-    Measure, MeterAnswer, MeterQuestion, PartitionCounts, Partitioning, PurgeProgress, Shape,
-    TenantItems, TenantName, TenantRange, Usage,
+    AskedItems, FoundItems, GroupName, Growth, Horizon, ItemHash, Measure, MeterAnswer,
+    MeterQuestion, PurgeProgress, TenantItems, TenantName, TenantRange, Usage, UsageKind,
 };
+use headcount_replication::KeptGeneration;
 
 /// A reader of a [`DiskStore`](crate::disk::DiskStore).
 #[derive(Clone)]
@@ -52,7 +52,7 @@ impl DiskReader {
     ///
     /// # Errors
     /// The file can't be written.
-    pub fn keep_origin(&self, origin: &headcount_model::Origin) -> Result<(), StoreError> {
+    pub fn keep_origin(&self, origin: &headcount_replication::Origin) -> Result<(), StoreError> {
         let write = || crate::origin::write(&*self.shared.files, &origin.into());
         self.shared.or_in_last_reserve(write)
     }
@@ -71,15 +71,12 @@ impl DiskReader {
     /// # Errors
     /// Any [`StoreError`]: it refuses to open whatever
     /// [`DiskStore::open`](crate::disk::DiskStore::open) refuses.
-    pub fn open(
-        dir: &ReadOnlyDir,
-        shape: StoreShape,
-        options: DiskOptions,
-    ) -> Result<Self, StoreError> {
+    pub fn open(dir: &ReadOnlyDir, options: DiskOptions) -> Result<Self, StoreError> {
         let files = dir.files();
         dir.identity().check_store(&*files)?;
-        let recovered = recover_for_reading(&files, shape, &options)?;
-        let shared = Shared::new(files, Weak::new(), options, recovered, Background::Threads)?;
+        let recovered = recover_for_reading(&files, &options)?;
+        let mut shared = Shared::new(files, Weak::new(), options, recovered, Background::Threads)?;
+        shared.is_read_only = true;
         Ok(Self {
             shared: Arc::new(shared),
         })
@@ -87,15 +84,13 @@ impl DiskReader {
 
     /// The readings of a [snapshot](StoreReader::snapshot), if the horizon were at least `horizon`.
     /// They may include erased tenants.
-    #[must_use]
     pub fn readings_at(&self, horizon: Horizon) -> crate::AllItems {
         let committed = self.shared.committed.read();
         let records = self.shared.version().records(committed.erased());
-        records.into_groups(horizon.max(committed.horizon()))
+        (records.sorting_in(self.shared.scratch())).into_groups(horizon.max(committed.horizon()))
     }
 
     /// Whether the store has ever had a void or a mark. Until then its keys only grow.
-    #[must_use]
     pub fn has_taken_back(&self) -> bool {
         self.shared.manifest.lock().has_deletions
     }
@@ -168,16 +163,15 @@ impl StoreReader for DiskReader {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         tenants: &[TenantName],
-    ) -> PendingRead<Vec<PartitionCounts>> {
+    ) -> PendingRead<Vec<u64>> {
         let ids = self.count_keys(committed, tenants.iter().map(|tenant| &**tenant));
         if committed.voids() == 0 {
             return ids;
         }
         let voids = self.count_keys(committed, tenants.iter().map(TenantName::voids));
-        ids.zip_with(voids, |mut ids, voids| {
-            let both = ids.iter_mut().zip(&voids);
-            both.for_each(|(ids, voids)| take_off(ids, voids));
-            ids
+        ids.zip_with(voids, |ids, voids| {
+            let both = ids.into_iter().zip(voids);
+            both.map(|(ids, voids)| ids.saturating_sub(voids)).collect()
         })
     }
 
@@ -185,7 +179,7 @@ impl StoreReader for DiskReader {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         range: &TenantRange,
-    ) -> PendingRead<Vec<TenantCounts>> {
+    ) -> PendingRead<Vec<TenantCount>> {
         let commit = ListedCommit::of(committed, self.shared.version());
         let range = range.clone();
         self.read(commit.is_slow(), move |_| commit.list(&range))
@@ -199,7 +193,7 @@ impl StoreReader for DiskReader {
         let asked = asked.clone();
         match asked.measure {
             Measure::New => self.new_ids(committed, asked).map(Scan::Done),
-            Measure::Distinct if asked.shape == Shape::Cohorts && self.shared.lacks_ledger => {
+            Measure::Distinct if asked.shape == UsageKind::Cohorts && self.shared.lacks_ledger => {
                 self.lacks_ledger()
             }
             Measure::Distinct => {
@@ -210,14 +204,6 @@ impl StoreReader for DiskReader {
     }
 
     fn meters(
-        &self,
-        committed: &RwLockReadGuard<'_, CommittedState>,
-        question: &MeterQuestion,
-    ) -> PendingRead<Scan<MeterAnswer>> {
-        self.meters_continuing(committed, question, Arc::new(|| false))
-    }
-
-    fn meters_continuing(
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         question: &MeterQuestion,
@@ -265,7 +251,7 @@ impl StoreReader for DiskReader {
             let records = version.records(committed.erased());
             (committed.clone(), version, view, counts, records)
         };
-        let tenants = TenantsCopy::new(self.shared.partitioning, view.names(), counts);
+        let tenants = TenantsCopy::new(view.names(), counts);
         let memtable = sort_keys(tenants.names(), &view.keys());
         let frozen = version.frozen.as_ref().map(|frozen| frozen.read().sorted());
         let in_memory = [Some(memtable), frozen].into_iter().flatten();
@@ -280,7 +266,7 @@ impl StoreReader for DiskReader {
             shared: Arc::clone(&shared),
         };
         let failing = Arc::clone(&shared);
-        let readings = records.into_groups(committed.horizon());
+        let readings = (records.sorting_in(shared.scratch())).into_groups(committed.horizon());
         let readings =
             readings.map(move |read| read.inspect_err(|error| failing.fail(error.clone())));
         let counts = move || {
@@ -291,7 +277,7 @@ impl StoreReader for DiskReader {
             let in_memory = [Some(tenants), frozen].into_iter().flatten();
             let in_memory = in_memory.map(TenantsCopy::into_sorted).collect();
             let runs = &version.runs;
-            let tenants = TenantsIter::new(in_memory, runs, shared.partitioning, |_| false);
+            let tenants = TenantsIter::new(in_memory, runs, |_| false);
             let mut tenants = tenants.inspect_err(|error| shared.fail(error.clone()))?;
             let next = move || tenants.next().transpose();
             Ok(Box::new(std::iter::from_fn(next)) as AllCounts)
@@ -422,7 +408,7 @@ impl DiskReader {
         &self,
         committed: &CommittedState,
         tenants: impl ExactSizeIterator<Item = impl Borrow<GroupName>>,
-    ) -> PendingRead<Vec<PartitionCounts>> {
+    ) -> PendingRead<Vec<u64>> {
         // Not a copy: all readers would write to its reference count.
         let current = self.shared.version.read();
         let (mut all, mut unknown) = (Vec::with_capacity(tenants.len()), Vec::new());
@@ -432,21 +418,20 @@ impl DiskReader {
             let mut older = has_older.then(|| self.shared.count_cache.lock());
             for (at, group) in tenants.enumerate() {
                 let group: &GroupName = group.borrow();
-                let mut counts = self.shared.partitioning.zeros();
                 if committed.erased().hides(group) {
-                    all.push(counts);
+                    all.push(0);
                     continue;
                 }
+                let mut count = memtable.count(group);
                 match older
                     .as_mut()
                     .map(|older| older.get(current.generation, group))
                 {
-                    Some(Some(older)) => add_up(&mut counts, older),
+                    Some(Some(older)) => count += older,
                     Some(None) => unknown.push((at, group.clone())),
                     None => {}
                 }
-                memtable.tenants.add_to(&mut counts, group.as_str());
-                all.push(counts);
+                all.push(count);
             }
         }
         if unknown.is_empty() {
@@ -459,10 +444,10 @@ impl DiskReader {
                 version.request_blocks(unknown.iter().map(|(_, group)| group))?;
             }
             for (at, group) in unknown {
-                let older = version.older_counts(&group, shared.partitioning)?;
-                add_up(&mut all[at], &older);
+                let older = version.older_count(&group)?;
+                all[at] += older;
                 let mut known = shared.count_cache.lock();
-                known.put(version.generation, &group, &older);
+                known.put(version.generation, &group, older);
             }
             Ok(all)
         })
@@ -515,21 +500,15 @@ impl Version {
         Ok(())
     }
 
-    /// The counts of a tenant in everything older than the memtable.
-    fn older_counts(
-        &self,
-        group: &GroupName,
-        partitioning: Partitioning,
-    ) -> Result<PartitionCounts, StoreError> {
-        let mut counts = partitioning.zeros();
-        if let Some(frozen) = &self.frozen {
-            frozen.read().tenants.add_to(&mut counts, group.as_str());
-        }
+    /// The count of a tenant in everything older than the memtable.
+    fn older_count(&self, group: &GroupName) -> Result<u64, StoreError> {
+        let frozen = self.frozen.as_ref();
+        let mut count = frozen.map_or(0, |frozen| frozen.read().count(group));
         let mut loaded = LoadedBlock::default();
         for run in &self.runs {
-            run.add_counts(group, partitioning, &mut counts, &mut loaded)?;
+            count += run.count(group, &mut loaded)?;
         }
-        Ok(counts)
+        Ok(count)
     }
 }
 
@@ -548,7 +527,7 @@ impl SnapshotKeys {
         let group = merged.next(&mut self.hashes)?;
         Ok(group.map(|group| TenantItems {
             tenant: group.clone(),
-            hashes: ItemHashes::from_slice(&self.hashes),
+            hashes: self.hashes.as_slice().into(),
         }))
     }
 }

@@ -10,10 +10,10 @@ use hashbrown::HashMap;
 
 use crate::disk::memtable::SharedMemtable;
 use crate::state::tenants::long_name_bytes;
-use headcount_model::{GroupName, PartitionCounts};
+use headcount_model::GroupName;
 
-/// The counts of a tenant, and the generation that they are of.
-type Counts = (u64, PartitionCounts);
+/// A generation, and the count of a tenant in it.
+type Counts = (u64, u64);
 
 /// The most that the table takes for a tenant: a slot and its control byte, in a table that has
 /// just doubled and is 7/16 full, while the table before still exists.
@@ -42,23 +42,23 @@ impl CountCache {
         }
     }
 
-    /// The counts of a tenant, if they are known.
-    pub(crate) fn get(&mut self, generation: u64, group: &GroupName) -> Option<&[u64]> {
-        let (of, counts) = self.counts.get_mut(group)?;
+    /// The count of a tenant, if it is known.
+    pub(crate) fn get(&mut self, generation: u64, group: &GroupName) -> Option<u64> {
+        let (of, count) = self.counts.get_mut(group)?;
         if self.generation != generation {
             return None;
         }
         if *of + 1 == generation {
             // Only now, because a freeze would have to do it for all tenants while reads wait.
             let frozen = self.frozen.upgrade()?;
-            frozen.read().tenants.add_to(counts, group.as_str());
+            *count += frozen.read().count(group);
             *of = generation;
         }
-        (*of == generation).then_some(counts)
+        (*of == generation).then_some(*count)
     }
 
-    /// Remembers the counts of a tenant, unless another generation has begun.
-    pub(crate) fn put(&mut self, generation: u64, group: &GroupName, counts: &[u64]) {
+    /// Remembers the count of a tenant, unless another generation has begun.
+    pub(crate) fn put(&mut self, generation: u64, group: &GroupName, count: u64) {
         if self.generation != generation {
             return;
         }
@@ -66,8 +66,11 @@ impl CountCache {
         if self.bytes + bytes > self.bytes_max && !self.counts.contains_key(group) {
             (self.counts, self.bytes) = Default::default();
         }
-        let counts = (generation, counts.into());
-        if self.counts.insert(group.clone(), counts).is_none() {
+        if self
+            .counts
+            .insert(group.clone(), (generation, count))
+            .is_none()
+        {
             self.bytes += bytes;
         }
     }
@@ -96,8 +99,8 @@ mod tests {
             let name = |number| GroupName::new(&format!("{number:0width$}")).expect("valid");
             let (mut older, mut greatest) = (CountCache::new(BYTES_MAX), 0);
             for number in 0..50_000 {
-                older.put(0, &name(number), &[1]);
-                assert_eq!(older.get(0, &name(number)), Some(&[1][..]));
+                older.put(0, &name(number), 1);
+                assert_eq!(older.get(0, &name(number)), Some(1));
                 let names_bytes = older.counts.len() * long_name_bytes(&name(0));
                 greatest = greatest.max(older.counts.allocation_size() + names_bytes);
             }

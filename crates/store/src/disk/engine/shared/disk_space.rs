@@ -97,6 +97,9 @@ impl Shared {
 
     /// The scratch space for external sorts.
     pub(crate) fn scratch(&self) -> Scratch {
+        if self.is_read_only {
+            return Scratch::of_system();
+        }
         Scratch::new(Arc::clone(&self.files), self.options.reserve_bytes())
     }
 

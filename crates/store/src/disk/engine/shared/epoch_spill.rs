@@ -50,7 +50,7 @@ impl Shared {
         }
         // The file is written anew each time, so most epochs move at once.
         let kept = committed.active_epochs(live_max.div_ceil(4));
-        let is_kept = |(partition, epoch)| kept.get(partition, epoch).is_some();
+        let is_kept = |epoch| kept.get(epoch).is_some();
         let cold = position
             .epochs()
             .filter(|epoch| !matches!(epoch, Ok((key, _)) if is_kept(*key)));

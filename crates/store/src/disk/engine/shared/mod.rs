@@ -41,7 +41,7 @@ use crate::state::checkpoint;
 use crate::state::epoch_file;
 use crate::state::growth_sample::GrowthSample;
 use crate::{CommittedState, StoreError};
-use headcount_model::{KeptGeneration, Partitioning};
+use headcount_replication::KeptGeneration;
 use headcount_runtime::supervisor::{self, Task};
 
 pub(crate) use self::version::{Flush, Version};
@@ -111,8 +111,9 @@ pub(crate) struct Shared {
     /// The lock on the data directory, for as long as the store lives. Empty if no other process
     /// can use the directory, or nothing is written.
     pub(crate) hold: Weak<DirLock>,
+    /// Whether nothing may be written into the store's directory.
+    pub(crate) is_read_only: bool,
     pub(crate) options: DiskOptions,
-    pub(crate) partitioning: Partitioning,
     /// Only a read-only store can lack its ledger or its lines.
     pub(crate) lacks_ledger: bool,
     pub(crate) lacks_lines: bool,
@@ -181,8 +182,8 @@ impl Shared {
             conflicts: AtomicU64::new(0),
             epochs_bytes: AtomicU64::new(epochs.map_or(0, |file| file.disk_bytes())),
             hold,
+            is_read_only: false,
             options,
-            partitioning: manifest.partitioning,
             lacks_ledger: manifest.lacks_ledger(),
             lacks_lines,
             background,

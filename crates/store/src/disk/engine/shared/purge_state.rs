@@ -2,6 +2,7 @@
 //!
 //! Invariant: this state is only in memory, so a restart forgets the request.
 
+use crate::StoreError;
 use headcount_model::{ErasedTenants, PurgeProgress};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -39,6 +40,8 @@ pub(crate) struct Purge {
     /// The number of keys in the runs that are still to be rewritten.
     pub(crate) keys_left: u64,
     pub(crate) problem: Option<String>,
+    /// Whether the last problem was a lack of disk space.
+    lacks_space: bool,
 }
 
 impl Purge {
@@ -63,11 +66,12 @@ impl Purge {
             running: self.stage != Stage::Idle,
             keys_left: self.keys_left,
             problem: self.problem.clone(),
+            lacks_space: self.problem.is_some() && self.lacks_space,
             readings: self.readings != ReadingsPurge::Absent,
         }
     }
 
-    pub(crate) fn end(&mut self, problem: Option<String>) {
+    pub(crate) fn end(&mut self, error: Option<&StoreError>) {
         *self = Self {
             stage: Stage::Removing,
             requests: self.requests,
@@ -75,7 +79,8 @@ impl Purge {
                 ReadingsPurge::Due(_) => ReadingsPurge::Absent,
                 ended => ended,
             },
-            problem,
+            problem: error.map(StoreError::to_string),
+            lacks_space: error.is_some_and(StoreError::is_full),
             ..Self::default()
         };
     }

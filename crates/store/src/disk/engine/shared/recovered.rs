@@ -49,7 +49,7 @@ impl Recovered {
         runs: Vec<Arc<Run>>,
         filters: Filters,
     ) -> Self {
-        let memtable = Memtable::with_capacity(0, 0, manifest.partitioning);
+        let memtable = Memtable::with_capacity(0, 0);
         Self {
             manifest,
             committed,

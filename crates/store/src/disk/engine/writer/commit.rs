@@ -20,7 +20,8 @@ use crate::disk::run::kinds;
 use crate::state::checkpoint::Image;
 use crate::state::earliest::Earliest;
 use crate::{CommittedState, StoreError};
-use headcount_model::{GroupName, Position};
+use headcount_model::GroupName;
+use headcount_replication::Position;
 use headcount_runtime::workers::off_workers_if;
 
 /// Number of staged keys that keep their memory between commits.
@@ -89,8 +90,8 @@ impl DiskStore {
     /// Asserts that `committed` has reached the position that the write batch was judged against.
     /// An epoch that went back would let its batches be applied twice.
     fn assert_position_reached(&self, committed: &CommittedState) {
-        for (partition, epoch, staged) in self.staged_position.iter() {
-            let live = committed.position().live().get(partition, epoch);
+        for (epoch, staged) in self.staged_position.iter() {
+            let live = committed.position().live().get(epoch);
             // Only the ends are compared: `includes` is quadratic in the number of holes.
             let is_reached = live.is_some_and(|live| {
                 live.sequences.prefix() >= staged.sequences.prefix()

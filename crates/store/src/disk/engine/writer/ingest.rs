@@ -19,7 +19,8 @@ use crate::disk::run::{Run, kinds};
 use crate::disk::sorter::Sorter;
 use crate::state::checkpoint::Image;
 use crate::{CommittedState, Key, StoreError};
-use headcount_model::{GroupKind, GroupName, ItemHash, Position, TenantName};
+use headcount_model::{GroupKind, GroupName, ItemHash, TenantName};
+use headcount_replication::Position;
 
 /// The tenants whose readings an ingest may change, and whose running totals it therefore drops.
 enum Changed {

@@ -28,12 +28,12 @@ use crate::disk::run::lookup::Lookups;
 use crate::disk::{DiskOptions, DiskReader};
 use crate::fs::vfs::Files;
 use crate::state::epoch_file::LoadedFrame;
-use crate::{Key, Store, StoreError, StoreShape, TenantNumber, WriteBatch};
+use crate::{Key, Store, StoreError, TenantNumber, WriteBatch};
 use headcount_model::{
-    BatchId, EpochKey, EpochPosition, ErasedTenants, GroupKind, GroupName, ItemHash,
-    KeptGeneration, Miss, NewBits, Partition, Position, TenantItems, TenantName, Verdict,
+    ErasedTenants, GroupKind, GroupName, ItemHash, Miss, NewBits, TenantItems, TenantName,
     item_count,
 };
+use headcount_replication::{BatchId, Epoch, EpochPosition, KeptGeneration, Position, Verdict};
 use headcount_runtime::supervisor::Task;
 
 /// A thread of a store, and what it does.
@@ -68,7 +68,7 @@ pub struct DiskStore {
     /// The epochs of the staged batches, with all their applied sequences.
     pub(crate) staged_position: Position,
     /// The committed state of the staged epochs that have one. Any may be cold at the next commit.
-    pub(crate) continued: Vec<(EpochKey, EpochPosition)>,
+    pub(crate) continued: Vec<(Epoch, EpochPosition)>,
     /// The number of epochs that became live since the last freeze, or before the opening.
     pub(crate) epochs_added: usize,
     /// The open ingest, if there is one.
@@ -89,10 +89,10 @@ impl DiskStore {
     ///
     /// # Errors
     /// Any [`StoreError`]. Damage that no crash can explain is never repaired.
-    pub fn open(dir: DataDir, shape: StoreShape, options: DiskOptions) -> Result<Self, StoreError> {
+    pub fn open(dir: DataDir, options: DiskOptions) -> Result<Self, StoreError> {
         let files = dir.files();
         dir.identity().check_store(&*files)?;
-        let mut store = Self::open_files(files, Some(dir), shape, options)?;
+        let mut store = Self::open_files(files, Some(dir), options)?;
         let dir = store.dir.as_mut();
         dir.map_or(Ok(()), DataDir::note_store_made)?;
         Ok(store)
@@ -101,10 +101,9 @@ impl DiskStore {
     pub(crate) fn open_files(
         files: Arc<dyn Files>,
         dir: Option<DataDir>,
-        shape: StoreShape,
         options: DiskOptions,
     ) -> Result<Self, StoreError> {
-        let mut store = Self::recover_files(files, dir, shape, options, Background::Threads)?;
+        let mut store = Self::recover_files(files, dir, options, Background::Threads)?;
         for (task, work) in BACKGROUND {
             store.start_thread(task, work)?;
         }
@@ -115,12 +114,11 @@ impl DiskStore {
     pub(crate) fn recover_files(
         files: Arc<dyn Files>,
         dir: Option<DataDir>,
-        shape: StoreShape,
         options: DiskOptions,
         background: Background,
     ) -> Result<Self, StoreError> {
         let hold = dir.as_ref().map(DataDir::hold).unwrap_or_default();
-        let (recovered, journal, commit) = recover(&files, &hold, shape, &options)?;
+        let (recovered, journal, commit) = recover(&files, &hold, &options)?;
         let shared = Shared::new(files, hold, options, recovered, background)?;
         let journal_bytes = &shared.journal_bytes;
         journal_bytes.store(journal.disk_bytes(), Ordering::Relaxed);
@@ -180,13 +178,11 @@ impl DiskStore {
     }
 
     /// Whether a compaction is running, for measurements.
-    #[must_use]
     pub fn is_merging(&self) -> bool {
         self.shared.state().compacting
     }
 
     /// The number of keys that compactions have written since the opening, for measurements.
-    #[must_use]
     pub fn rewritten_keys(&self) -> u64 {
         self.shared.rewritten_keys.load(Ordering::Relaxed)
     }
@@ -223,10 +219,10 @@ impl DiskStore {
     }
 
     /// What the last commit has of an epoch, and whether that is live. An error poisons the store.
-    fn committed_part(&self, key: EpochKey) -> (Option<EpochPosition>, bool) {
+    fn committed_part(&self, key: Epoch) -> (Option<EpochPosition>, bool) {
         let file = {
             let committed = self.shared.committed.read();
-            match committed.position().live().get(key.0, key.1) {
+            match committed.position().live().get(key) {
                 Some(part) => return (Some(part.into_owned()), true),
                 None => committed.position.file.clone(),
             }
@@ -266,7 +262,6 @@ impl Store for DiskStore {
 
     fn insert_all(
         &mut self,
-        _: Partition,
         items: &[TenantItems],
         marks: Option<&mut NewBits>,
     ) -> Result<u64, StoreError> {
@@ -292,10 +287,10 @@ impl Store for DiskStore {
     }
 
     fn judge(&self, id: BatchId, checksum: u32) -> Verdict {
-        match self.staged_position.get(id.partition, id.epoch) {
+        match self.staged_position.get(id.epoch) {
             Some(_) => self.staged_position.judge(id, checksum),
             None => {
-                let (part, _) = self.committed_part((id.partition, id.epoch));
+                let (part, _) = self.committed_part(id.epoch);
                 part.map_or(Verdict::New, |part| part.judge(id.sequence, checksum))
             }
         }
@@ -303,13 +298,13 @@ impl Store for DiskStore {
 
     fn record(&mut self, id: BatchId, checksum: u32) {
         self.erased_before = None;
-        let (partition, epoch) = (id.partition, id.epoch);
-        if self.staged_position.get(partition, epoch).is_none() {
-            let (part, is_live) = self.committed_part((partition, epoch));
+        let epoch = id.epoch;
+        if self.staged_position.get(epoch).is_none() {
+            let (part, is_live) = self.committed_part(epoch);
             self.epochs_added += usize::from(!is_live);
             if let Some(part) = part {
-                self.staged_position.set(partition, epoch, part.clone());
-                self.continued.push(((partition, epoch), part));
+                self.staged_position.set(epoch, part.clone());
+                self.continued.push((epoch, part));
             }
         }
         self.staged_position.record(id, checksum);

@@ -44,7 +44,9 @@ impl DiskStore {
             other_bytes: unflushed.other_bytes,
             freed_bytes: self.journal.position() + frozen_bytes,
         }];
-        let stale = stale_runs(&shared.version().runs, unflushed.image.committed.erased())?;
+        let committed = &unflushed.image.committed;
+        let (erased, reading_ids) = (committed.erased(), committed.reading_ids());
+        let stale = stale_runs(&shared.version().runs, erased, reading_ids)?;
         steps.extend(stale.into_iter().map(|(cost, _)| cost));
         match shared.in_purge_space(&steps, || self.replace_journal(&unflushed)) {
             Err(error) if error.is_full() && self.trim_journal()? => {

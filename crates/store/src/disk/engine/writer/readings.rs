@@ -30,27 +30,29 @@ impl DiskStore {
         let (version, mut outcome) = (self.shared.version(), Outcome::default());
         outcome.horizon = (self.staged.horizon()).max(self.shared.committed.read().horizon());
         let (mut lookup, horizon) = (RecordLookup::new(&version.runs), outcome.horizon);
-        self.staged_readings.reserve(groups.len());
+        self.staged_readings.begin_insert(groups.len());
+        outcome.changing.reserve(groups.len());
+        let ids = facts
+            .tenants()
+            .map(|it| GroupName::of_reading_ids(it.tenant()));
+        let ids = Vec::from_iter(ids);
+        let displaced_bytes_max = self.shared.options.displaced_bytes_max();
         version.with_memtables(|memtables| {
-            let mut present = None;
-            for facts in facts.by_id() {
-                present.take_if(|(tenant, _)| *tenant != facts.tenant);
-                let (_, number) = *present.get_or_insert_with(|| {
-                    let ids = GroupName::of_reading_ids(facts.tenant.tenant());
-                    let number = self.staged.number(ids.as_str(), &memtables[0].tenants);
-                    (facts.tenant, number)
-                });
-                // An id whose key is staged is new, and has no record yet.
-                let key = number.map(|number| Key::new(number, &facts.hash));
-                let look_up = || {
-                    if key.is_some_and(|key| self.staged_keys.contains(&key)) {
-                        Ok(Record::default())
-                    } else {
-                        facts.look_up(&mut lookup, memtables, horizon)
-                    }
-                };
-                self.staged_readings.add(facts, look_up, &mut outcome)?;
-                (self.staged_readings).limit(self.shared.options.displaced_bytes_max());
+            let numbers = self.staged.numbers(&ids, &memtables[0].tenants);
+            for (of_tenant, number) in facts.by_tenant().zip(numbers) {
+                for facts in of_tenant {
+                    // An id whose key is staged is new, and has no record yet.
+                    let key = number.map(|number| Key::new(number, &facts.hash));
+                    let look_up = || {
+                        if key.is_some_and(|key| self.staged_keys.contains(&key)) {
+                            Ok(Record::default())
+                        } else {
+                            facts.look_up(&mut lookup, memtables, horizon)
+                        }
+                    };
+                    self.staged_readings.add(facts, look_up, &mut outcome)?;
+                    self.staged_readings.limit(displaced_bytes_max);
+                }
             }
             Ok::<_, StoreError>(())
         })?;

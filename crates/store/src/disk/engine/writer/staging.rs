@@ -50,7 +50,7 @@ impl DiskStore {
         let staged_keys = &mut self.staged_keys;
         staged_keys.reserve(fresh.len());
         fresh.retain(|key| staged_keys.insert(*key));
-        self.staged.count_keys(&memtable.tenants, &fresh);
+        self.staged.count_keys(&fresh);
         drop(memtable);
         let added = fresh.len() as u64;
         self.fresh = fresh;

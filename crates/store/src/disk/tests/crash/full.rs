@@ -34,7 +34,7 @@ impl World {
         {
             let reader = store.reader();
             let committed = reader.committed();
-            let part = committed.position().live().get(Partition(0), Epoch(1));
+            let part = committed.position().live().get(Epoch(1));
             let commits = part.map_or(0, |part| part.sequences.prefix());
             assert_eq!(commits, self.committed.commits);
             let items: usize = self.committed.items.values().map(BTreeSet::len).sum();
@@ -61,9 +61,7 @@ impl World {
             let mut staged = self.committed.clone();
             staged.commits += 1;
             staged.items.entry("full".into()).or_default().insert(id);
-            store
-                .insert(Partition(0), &tenant, &[hash(id)])
-                .expect("staged");
+            store.insert(&tenant, &[hash(id)]).expect("staged");
             store.record(batch(staged.commits), 0);
             match store.commit() {
                 Ok(()) => self.committed = staged,
@@ -205,9 +203,8 @@ fn the_reserve_lets_a_flush_through() {
 #[test]
 fn a_full_store_with_too_many_runs_goes_on_once_there_is_room() {
     let disk = SimFiles::new();
-    let (files, shape) = (Arc::new(disk.clone()), SHAPE);
-    let opened =
-        DiskStore::recover_files(files, None, shape, sample::options(), Background::Waiters);
+    let files = Arc::new(disk.clone());
+    let opened = DiskStore::recover_files(files, None, sample::options(), Background::Waiters);
     let mut store = opened.expect("opened");
     let mut items = 0..;
     let mut commit = |store: &mut DiskStore| sample::count(store, items.next().unwrap_or_default());
@@ -230,8 +227,7 @@ fn a_full_store_with_too_many_runs_goes_on_once_there_is_room() {
 fn a_store_without_room_for_its_last_flush_closes_and_loses_nothing() {
     let disk = SimFiles::new();
     let files = Arc::new(disk.clone());
-    let opened =
-        DiskStore::recover_files(files, None, SHAPE, sample::options(), Background::Waiters);
+    let opened = DiskStore::recover_files(files, None, sample::options(), Background::Waiters);
     let mut store = opened.expect("opened");
     sample::count(&mut store, 0).expect("committed");
     let shared = Arc::clone(&store.shared);

@@ -13,11 +13,9 @@ use crate::disk::sim_disk::{Fault, Random, SimFiles};
 use crate::disk::{DiskOptions, DiskStore};
 use crate::fs::vfs::enter_or_make;
 use crate::verify::recount;
-use crate::{Store, StoreError, StoreReader, StoreShape};
-use headcount_model::{
-    BatchId, Epoch, Generation, ItemHash, KeptGeneration, Partition, Partitioning, Position,
-    TenantItems, TenantName, Verdict,
-};
+use crate::{Store, StoreError, StoreReader};
+use headcount_model::{ItemHash, TenantItems, TenantName};
+use headcount_replication::{BatchId, Epoch, Generation, KeptGeneration, Position, Verdict};
 
 /// Memtables of 14 keys, so that a short history contains flushes and compactions.
 const OPTIONS: DiskOptions = DiskOptions {
@@ -31,9 +29,6 @@ const OPTIONS: DiskOptions = DiskOptions {
 /// The directory of the store: a nested directory. A process that does not find one of the two
 /// makes it.
 const DIR_NAMES: [&str; 2] = ["srv", "data"];
-const SHAPE: StoreShape = StoreShape {
-    partitioning: Partitioning::SINGLE,
-};
 
 /// The expected content of the store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -62,7 +57,6 @@ const INGESTS: Epoch = Epoch(2);
 
 fn batch(sequence: u64) -> BatchId {
     BatchId {
-        partition: Partition(0),
         epoch: Epoch(1),
         sequence,
     }
@@ -90,7 +84,7 @@ impl World {
     fn open(&self) -> Option<DiskStore> {
         let names = DIR_NAMES.map(OsStr::new);
         let files = enter_or_make(self.top.clone(), names).ok()?;
-        match DiskStore::open_files(Arc::new(files), None, SHAPE, OPTIONS) {
+        match DiskStore::open_files(Arc::new(files), None, OPTIONS) {
             Ok(store) => Some(store),
             Err(StoreError::Io { .. } | StoreError::Full { .. }) => None,
             Err(other) => panic!("{other}"),
@@ -112,7 +106,7 @@ impl World {
         );
         let prefix = |epoch| {
             let committed = reader.committed();
-            let part = committed.position().live().get(Partition(0), epoch);
+            let part = committed.position().live().get(epoch);
             part.map_or(0, |part| part.sequences.prefix())
         };
         let (commits, ingests) = (prefix(Epoch(1)), prefix(INGESTS));
@@ -162,7 +156,7 @@ impl World {
                 let before = known.len();
                 known.extend(ids);
                 let now = known.len();
-                match store.insert(Partition(0), &tenant, &hashes) {
+                match store.insert(&tenant, &hashes) {
                     Ok(added) => assert_eq!(added, (now - before) as u64),
                     Err(_) => return self.expect_poisoned(store),
                 }
@@ -273,7 +267,7 @@ impl World {
         // The disk may work again, but the store must not continue.
         self.top.inject(None);
         let tenant = TenantName::new("t0").expect("valid");
-        assert!(store.insert(Partition(0), &tenant, &[hash(1)]).is_err());
+        assert!(store.insert(&tenant, &[hash(1)]).is_err());
         store.record(batch(u64::MAX), 0);
         assert!(store.commit().is_err());
         None

@@ -27,7 +27,7 @@ fn open_complete(files: &SimFiles) -> DiskStore {
 }
 
 fn commit(store: &mut DiskStore, change: &Change) -> Result<(), StoreError> {
-    store.insert_all(Partition(0), &change.groups(), None)?;
+    store.insert_all(&change.groups(), None)?;
     store.commit()
 }
 
@@ -185,7 +185,7 @@ fn a_full_store_takes_nothing_beside_marks() {
     let mut full = Full::of_one_tenant(1_000);
     for change in [Post(2, 400..401), Void(2, 5..6)] {
         let groups = [Erase(GONE).groups(), change.groups()].concat();
-        let staged = full.store.insert_all(Partition(0), &groups, None);
+        let staged = full.store.insert_all(&groups, None);
         staged.expect("staged");
         assert!(full.store.commit().expect_err("refused").is_full());
         full.model.check(&full.store.reader());
@@ -199,7 +199,7 @@ fn erasures_leave_the_space_for_their_purge() {
     let mut erase = |number: &u32| {
         let name = TenantName::new(&format!("small {number}")).expect("valid");
         let mark = TenantItems::mark(&name, Partitioning::SINGLE);
-        let staged = full.store.insert_all(Partition(0), &[mark], None);
+        let staged = full.store.insert_all(&[mark], None);
         staged.and_then(|_| full.store.commit()).is_ok()
     };
     let erased = (0..10_000).take_while(&mut erase).count();
@@ -318,7 +318,6 @@ fn prepare_backups(full: &mut Full) {
         cluster: None,
         counter: "local".to_owned(),
         adopt: false,
-        partitioning: Partitioning::SINGLE,
         now_ms: 1,
     };
     drop(DataDir::open(dir.path(), &owner).expect("made"));

@@ -11,7 +11,7 @@ use crate::disk::tests::salvage::salvaged_files;
 use crate::disk::{count_orphans, is_ledger_right};
 use crate::memory::MemoryStore;
 use crate::usage::{Scan, UsageOf};
-use headcount_model::{Measure, Period, Shape};
+use headcount_model::{Measure, Period, UsageKind};
 
 const BOUNDARIES: [u32; 3] = [1, 2, 4];
 
@@ -132,7 +132,11 @@ pub(super) fn check_usage(model: &Model, store: &impl Subject, sizes: Sizes) {
         store.scan(asked, sizes).finish().expect("read")
     };
     let [from, middle, to] = BOUNDARIES;
-    for (tenant, found) in model.0.iter().zip(scan(Measure::Distinct, Shape::Cohorts)) {
+    for (tenant, found) in model
+        .0
+        .iter()
+        .zip(scan(Measure::Distinct, UsageKind::Cohorts))
+    {
         let (early, late) = (from..middle, middle..to);
         let expected = [(&early, &early), (&early, &late), (&late, &late)].map(|(new, seen)| {
             let is_in = |times: &&BTreeSet<u32>| {
@@ -144,7 +148,7 @@ pub(super) fn check_usage(model: &Model, store: &impl Subject, sizes: Sizes) {
         assert_eq!(found.buckets, expected, "cohorts");
     }
     for (measure, counted) in [(Measure::Distinct, usize::MAX), (Measure::New, 1)] {
-        let found = scan(measure, Shape::Plain);
+        let found = scan(measure, UsageKind::Plain);
         for (at, tenant) in model.0.iter().enumerate() {
             let expected = [from..to, from..middle, middle..to].map(|period| {
                 let is_in = |times: &&BTreeSet<u32>| {
@@ -216,7 +220,7 @@ fn run_both(steps: &[Step], memory_bytes_max: usize, sizes: Sizes) {
             ..sample::options()
         },
     );
-    run(MemoryStore::new(SHAPE), &mut files, steps, sizes);
+    run(MemoryStore::default(), &mut files, steps, sizes);
     run(open_with(&files, options), &mut files, steps, sizes);
 }
 
@@ -263,11 +267,8 @@ fn a_page_crosses_thousands_of_tenants_that_are_taken_back() {
     let (mut store, mut kept) = (open(&SimFiles::new()), Vec::new());
     for number in 0..3_000 {
         let name = TenantName::new(&format!("{number:04}")).expect("valid");
-        let mut insert = |group: &GroupName, id| {
-            store
-                .insert(Partition(0), group, &[hash(id)])
-                .expect("inserted")
-        };
+        let mut insert =
+            |group: &GroupName, id| store.insert(group, &[hash(id)]).expect("inserted");
         insert(&name, 0);
         insert(&name.voids(), 0);
         if number % 1_400 == 0 {

@@ -43,7 +43,7 @@ fn without_ledger() -> (SimFiles, Model) {
 
 fn try_open(files: &SimFiles) -> Result<DiskStore, StoreError> {
     let files = Arc::new(files.clone());
-    DiskStore::recover_files(files, None, SHAPE, sample::options(), Background::Waiters)
+    DiskStore::recover_files(files, None, sample::options(), Background::Waiters)
 }
 
 #[test]
@@ -106,9 +106,7 @@ fn a_commit_without_space_leaves_no_rows() {
     model.commit(&mut store, &[Event(1, 0..9, 3)]);
     files.leave_space(0, true);
     let earlier = Event(1, 0..30, 1).groups();
-    store
-        .insert_all(Partition(0), &earlier, None)
-        .expect("inserted");
+    store.insert_all(&earlier, None).expect("inserted");
     assert!(store.commit().is_err_and(|error| error.is_full()));
     check(&model, &store);
 }

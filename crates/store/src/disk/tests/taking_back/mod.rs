@@ -18,23 +18,20 @@ use crate::disk::sim_disk::SimFiles;
 use crate::disk::{DiskOptions, DiskStore, sample};
 use crate::util::hash::fold;
 use crate::verify::recount;
-use crate::{Store, StoreReader, StoreShape};
+use crate::{Store, StoreReader};
 use Change::{Erase, Event, Post, Void};
 use headcount_model::{
-    GroupName, ItemHash, Partition, Partitioning, Position, Quarter, TenantItems, TenantName,
-    TenantRange,
+    GroupName, ItemHash, Partitioning, Quarter, TenantItems, TenantName, TenantRange,
 };
+use headcount_replication::Position;
 
 /// The least name, and two that begin with the one before.
 const TENANTS: [&str; 4] = [" ", "a", "a ", "a tenant with a very long name"];
-const SHAPE: StoreShape = StoreShape {
-    partitioning: Partitioning::SINGLE,
-};
 
 /// Opens a store without threads, so that its operations are the same in every run.
 fn open_with(files: &SimFiles, options: DiskOptions) -> DiskStore {
     let files = Arc::new(files.clone());
-    DiskStore::recover_files(files, None, SHAPE, options, Background::Waiters).expect("opened")
+    DiskStore::recover_files(files, None, options, Background::Waiters).expect("opened")
 }
 
 fn open(files: &SimFiles) -> DiskStore {
@@ -129,9 +126,7 @@ impl Model {
     fn commit(&mut self, store: &mut impl Store, changes: &[Change]) {
         for change in changes {
             self.apply(change);
-            store
-                .insert_all(Partition(0), &change.groups(), None)
-                .expect("inserted");
+            store.insert_all(&change.groups(), None).expect("inserted");
         }
         store.commit().expect("committed");
     }
@@ -212,7 +207,7 @@ fn pages(reader: &impl StoreReader, prefix: &str, limit: usize) -> Vec<(TenantNa
             .list(&reader.committed(), &range)
             .finish()
             .expect("read");
-        all.extend(page.iter().map(|(name, counts)| (name.clone(), counts[0])));
+        all.extend(page.iter().cloned());
         if page.len() != limit {
             return all;
         }

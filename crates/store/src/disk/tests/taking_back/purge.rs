@@ -6,7 +6,8 @@ use super::*;
 use crate::disk::engine::background::compaction;
 use crate::disk::sim_disk::{Fault, Random};
 use crate::fs::vfs::Files;
-use headcount_model::{BatchId, Epoch, ITEM_HASH_BYTES, PurgeProgress};
+use headcount_model::{ITEM_HASH_BYTES, PurgeProgress};
+use headcount_replication::{BatchId, Epoch};
 
 /// The tenant that is erased, and the ids that no other has.
 pub(super) const GONE: usize = 1;
@@ -196,14 +197,11 @@ fn a_reopening_within_a_batch_does_not_make_an_item_of_a_void() {
     let (mut store, mut model) = with_erased(&SimFiles::new());
     store.purge(Some(&tenant(GONE))).expect("begun");
     for group in Void(GONE, 0..1).groups() {
-        store
-            .insert_all(Partition(0), &[group], None)
-            .expect("inserted");
+        store.insert_all(&[group], None).expect("inserted");
         store.settle().expect("reopened");
     }
     store.record(
         BatchId {
-            partition: Partition(0),
             epoch: Epoch(1),
             sequence: 1,
         },

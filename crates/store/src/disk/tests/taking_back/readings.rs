@@ -3,6 +3,9 @@
 //! Invariant: the model keeps every version as numbers and texts, and applies the rule when it is
 //! asked. It shares no code with records, lines or summaries.
 
+mod many_groups;
+mod many_tenants;
+mod stored_once;
 mod totals;
 mod wide_ids;
 
@@ -158,9 +161,7 @@ impl Known {
         // Versions of an id meet within a batch, and between the batches of a commit.
         let batches = posts.split_at(posts.len() / 2);
         for batch in [batches.0, batches.1] {
-            store
-                .insert_all(Partition(0), &groups(batch), None)
-                .expect("inserted");
+            store.insert_all(&groups(batch), None).expect("inserted");
         }
         store.commit().expect("committed");
         self.add(posts);
@@ -168,9 +169,7 @@ impl Known {
 
     fn expire(&mut self, store: &mut impl Store, before_ms: u64) {
         let keys = TenantItems::horizon(Horizon::at_ms(before_ms), Partitioning::SINGLE);
-        store
-            .insert_all(Partition(0), &[keys], None)
-            .expect("inserted");
+        store.insert_all(&[keys], None).expect("inserted");
         self.horizon = self.horizon.max(Horizon::at_ms(before_ms));
     }
 
@@ -383,6 +382,7 @@ impl Known {
             distinct: Some(DistinctOf {
                 name: grouped.by[0].clone(),
                 members_max: [9_000, 2][turn / 3 % 2],
+                is_whole: false,
             }),
             by: Vec::new(),
             ..grouped.clone()
@@ -420,6 +420,7 @@ impl Known {
                 distinct: (*aggregate == Aggregate::Distinct).then(|| DistinctOf {
                     name: ["d", "e"][turn / 2 % 2].to_owned(),
                     members_max: [1, 9_000][turn / 5 % 2],
+                    is_whole: false,
                 }),
                 period: Period::new(boundaries.map(Quarter::of_ms).into()).expect("valid"),
                 instants_ms: boundaries.into(),
@@ -533,7 +534,7 @@ fn total_between(from_ms: u64, to_ms: u64) -> MeterPageQuery {
 fn ask(stores: &[impl StoreReader], question: &MeterQuestion) -> MeterAnswer {
     let mut sum = MeterAnswer::default();
     for store in stores {
-        let begun = store.meters(&store.committed(), question);
+        let begun = store.meters(&store.committed(), question, std::sync::Arc::new(|| false));
         sum.add(
             begun.finish().and_then(|scan| scan.finish()).expect("read"),
             question,
@@ -572,8 +573,8 @@ fn pages(stores: &[impl StoreReader], mut asked: MeterPageQuery) -> Table {
                 .is_none_or(|cursor| cursor.tenant != tenant);
             let groups = cells
                 .groups
-                .into_iter()
-                .map(|(key, cells)| (Some(key), cells));
+                .iter()
+                .map(|(key, cells)| (Some(headcount_model::split_group_key(key)), cells.to_vec()));
             for (group, cells) in groups.chain(is_new.then_some((None, cells.buckets))) {
                 let values = [&cells[..1], &cells[1..asked.period.buckets()], &cells]
                     .map(|cells| asked.aggregate.value(cells))
@@ -669,9 +670,7 @@ fn expiring_step() -> impl Strategy<Value = Step> {
 
 fn expire_amid(known: &mut Known, store: &mut impl Store, before_ms: u64, posts: &[Post]) {
     let (earlier, later) = posts.split_at(posts.len() / 2);
-    store
-        .insert_all(Partition(0), &groups(earlier), None)
-        .expect("inserted");
+    store.insert_all(&groups(earlier), None).expect("inserted");
     known.add(earlier);
     known.expire(store, before_ms);
     known.commit(store, later);
@@ -732,9 +731,7 @@ fn run(mut store: impl Subject, files: &mut SimFiles, steps: &[Step]) {
             ),
             Step::Erase(at) => {
                 let mark = TenantItems::mark(&tenant(*at), Partitioning::SINGLE);
-                store
-                    .insert_all(Partition(0), &[mark], None)
-                    .expect("inserted");
+                store.insert_all(&[mark], None).expect("inserted");
                 store.commit().expect("committed");
                 known.ids.retain(|id, _| id.0 != *at);
                 known.erased.insert(*at);
@@ -767,7 +764,7 @@ proptest! {
         memory_kib in prop_oneof![Just(8_usize), Just(512)],
     ) {
         let (mut files, memory_bytes_max) = (SimFiles::new(), memory_kib << 10);
-        run(MemoryStore::new(SHAPE), &mut files, &steps);
+        run(MemoryStore::default(), &mut files, &steps);
         let options = DiskOptions { memory_bytes_max, ..sample::options() };
         run(open_with(&files, options), &mut files, &steps);
     }
@@ -778,7 +775,7 @@ proptest! {
         memory_kib in prop_oneof![Just(8_usize), Just(512)],
     ) {
         let (mut files, memory_bytes_max) = (SimFiles::new(), memory_kib << 10);
-        run(MemoryStore::new(SHAPE), &mut files, &steps);
+        run(MemoryStore::default(), &mut files, &steps);
         let options = DiskOptions { memory_bytes_max, ..sample::options() };
         run(open_with(&files, options), &mut files, &steps);
     }
@@ -807,7 +804,7 @@ fn correct_with_faults(memory_bytes_max: usize, journaled: u64) {
         known.commit(&mut store, &first);
         let began = files.operations();
         files.inject(fault);
-        let inserted = store.insert_all(Partition(0), &groups(&later), None);
+        let inserted = store.insert_all(&groups(&later), None);
         let committed = inserted.and_then(|_| store.commit());
         assert!(committed.is_err() || store.commit == 1 + journaled);
         if committed.as_ref().is_err_and(|error| error.is_full()) {
@@ -860,7 +857,6 @@ fn a_retry_changes_nothing_and_other_content_is_a_conflict() {
     let mut changes = |post: Post| {
         let changes = store
             .insert_all(
-                Partition(0),
                 &Vec::from_iter(groups(&[post]).into_iter().skip(1).step_by(2)),
                 None,
             )
@@ -973,7 +969,7 @@ fn a_long_read_starts_again_only_if_it_may_not_continue() {
     });
     let reader = store.reader();
     let [restarted, continued] = [false, true].map(|may| {
-        let begun = reader.meters_continuing(&reader.committed(), &question, Arc::new(move || may));
+        let begun = reader.meters(&reader.committed(), &question, Arc::new(move || may));
         let scan = begun.finish().expect("read");
         assert_eq!(matches!(scan, crate::usage::Scan::Done(_)), may);
         scan.finish().expect("read")
@@ -1015,13 +1011,8 @@ fn a_wrong_shape_line_or_summary_is_found() {
             summary.add(&std::mem::take(&mut chunk).split());
             summary.write_to(&mut chunk);
         }
-        StoredChunk::encode(
-            TENANTS[1],
-            kind,
-            &chunk.split(),
-            Bounds::default(),
-            &mut Encoder::default(),
-        )
+        let encode = |out: &mut Vec<u8>| Encoder::default().encode(&chunk.split(), kind, out);
+        StoredChunk::new(&tenant(1), kind, Bounds::default(), encode)
     };
     let pairs = |id| {
         [
@@ -1067,9 +1058,7 @@ fn the_text_of_another_id_is_not_kept() {
     items
         .iter_mut()
         .for_each(|group| group.hashes = [hash(1)].into());
-    store
-        .insert_all(Partition(0), &items, None)
-        .expect("inserted");
+    store.insert_all(&items, None).expect("inserted");
     store.commit().expect("committed");
     let mut snapshot = store.reader().snapshot().expect("taken").readings;
     let kept = snapshot.next().expect("a reading").expect("read");
@@ -1228,9 +1217,7 @@ fn a_fault_at_every_operation_of_an_expiry_bills_no_retry_and_a_repeat_removes_t
     };
     let expire = |store: &mut DiskStore| {
         let keys = TenantItems::horizon(horizon, Partitioning::SINGLE);
-        store
-            .insert_all(Partition(0), &[keys], None)
-            .and_then(|_| store.commit())
+        store.insert_all(&[keys], None).and_then(|_| store.commit())
     };
     let purge = |store: &mut DiskStore| store.purge_readings().and_then(|()| store.settle());
     let attempt = |fault| {
@@ -1289,9 +1276,7 @@ fn a_tenant_with_one_reading_takes_little_memory_also_after_a_replay() {
             tenant: group,
             hashes: [hash(0)].into(),
         });
-        store
-            .insert_all(Partition(0), &groups, None)
-            .expect("inserted");
+        store.insert_all(&groups, None).expect("inserted");
     }
     store.commit().expect("committed");
     let bytes = |store: &DiskStore| store.shared.version().memtable.read().meters.bytes();
@@ -1343,7 +1328,7 @@ fn a_store_of_readings_merges_eight_runs_at_a_time() {
     let runs_after = |round: u32| {
         known.commit(
             &mut store,
-            &[(1, 3_000 * round..3_000 * (round + 1), unnamed.clone())],
+            &[(1, 6_000 * round..6_000 * (round + 1), unnamed.clone())],
         );
         store.checkpoint().expect("frozen");
         store.rest();

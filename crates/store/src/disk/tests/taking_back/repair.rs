@@ -10,6 +10,7 @@ use crate::disk::run::block_at;
 use crate::disk::tests::salvage::{damage, salvage};
 use crate::fs::vfs::Files;
 use crate::verify::finer_part;
+use headcount_model::Partition;
 
 #[test]
 fn an_intact_store_keeps_its_voids_and_marks_and_hidden_keys_need_no_ids() {
@@ -17,7 +18,7 @@ fn an_intact_store_keeps_its_voids_and_marks_and_hidden_keys_need_no_ids() {
     let mut store = open(&files);
     for at in [1, 3] {
         store
-            .insert(Partition(0), &tenant(at).voids(), &[hash(999)])
+            .insert(&tenant(at).voids(), &[hash(999)])
             .expect("inserted");
     }
     model.commit(
@@ -99,9 +100,7 @@ fn the_voids_of_few_ids_do_not_make_them_look_like_a_partition() {
         let mut mark = TenantItems::mark(&tenant(2), halves);
         mark.hashes
             .retain(|hash| halves.of_tenant(TENANTS[2]).of(hash) == Partition(0));
-        store
-            .insert_all(Partition(0), &[mark], None)
-            .expect("inserted");
+        store.insert_all(&[mark], None).expect("inserted");
         store.commit().expect("committed");
         assert_eq!(
             finer_part(&store.reader(), Partitioning::SINGLE).expect("read"),

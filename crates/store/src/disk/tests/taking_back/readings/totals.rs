@@ -52,6 +52,7 @@ fn page_of(at: usize, scope: &Scope) -> MeterPageQuery {
         distinct: name.map(|name| DistinctOf {
             name,
             members_max: 8_000,
+            is_whole: false,
         }),
         filter: scope.filter.clone(),
         ..total_between(scope.bounds_ms[0], scope.bounds_ms[1])
@@ -84,7 +85,11 @@ impl Known {
     /// Reads totals as a spend does, and returns how many the store declined.
     fn spend(&self, store: &impl Store, at: usize, scopes: &[Scope]) -> usize {
         let (reader, mut declined) = (store.reader(), 0);
-        let pending = reader.meters(&reader.committed(), &question(tenant(at), scopes));
+        let pending = reader.meters(
+            &reader.committed(),
+            &question(tenant(at), scopes),
+            std::sync::Arc::new(|| false),
+        );
         let mut found = pending
             .finish()
             .and_then(|scan| scan.finish())
@@ -263,7 +268,7 @@ fn a_seeding_finishes_although_its_caller_has_left() {
     flush(&mut store);
     let (reader, question) = (store.reader(), question(tenant(1), &scopes));
     // As in a group that was answered, the read may not continue, and nobody runs a long scan.
-    let pending = reader.meters_continuing(&reader.committed(), &question, Arc::new(|| false));
+    let pending = reader.meters(&reader.committed(), &question, Arc::new(|| false));
     drop(pending.finish().expect("read"));
     assert!(known.is_warm(&store, 1, &scopes));
     assert!(store.shared.totals.permit().try_acquire());

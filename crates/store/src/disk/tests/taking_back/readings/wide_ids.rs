@@ -66,6 +66,7 @@ fn effect_of(
     };
     let mut lines = Vec::new();
     change.each_line(|entry, id, sign| lines.push((entry.clone(), id.to_owned(), sign)));
+    lines.sort();
     Effect {
         outcomes,
         lines,
@@ -93,10 +94,17 @@ fn readings_change_a_part_of_a_record_as_they_change_the_whole() {
         );
         let horizon = Horizon::at_ms(random.below(2) * (QUARTER_MS + 1));
         let batches = [(); 3].map(|()| any_versions(random, 2));
-        let in_part = effect_of(&batches, horizon, |batch| {
+        let mut in_part = effect_of(&batches, horizon, |batch| {
             stored.clone().into_part_for(batch.iter().cloned(), horizon)
         });
-        let in_whole = effect_of(&batches, horizon, |_| stored.clone().into_whole());
+        let mut in_whole = effect_of(&batches, horizon, |_| stored.clone().into_whole());
+        // A whole record stores its only version again, which may be just a line so far. A part
+        // comes from record rows, so it need not.
+        if let [only] = Vec::from_iter(stored.into_whole().versions.unordered())[..] {
+            for effect in [&mut in_part, &mut in_whole] {
+                (effect.new_versions).retain(|new| new != only && *new != only.stub());
+            }
+        }
         assert_eq!(in_part, in_whole, "seed {seed}");
     }
 }
@@ -133,7 +141,7 @@ fn with_own_meter(revision: u64, number: u32) -> Post {
 
 /// The number of stored versions that are built to stage `post`.
 fn versions_built(store: &mut DiskStore, post: Post) -> usize {
-    (store.insert_all(Partition(0), &groups(&[post]), None)).expect("inserted");
+    (store.insert_all(&groups(&[post]), None)).expect("inserted");
     let [StagedChange::Other(change)] = store.staged_readings.changes() else {
         panic!("the post must change a known id");
     };
@@ -155,6 +163,7 @@ fn a_post_builds_few_versions_however_many_its_id_has() {
             store.checkpoint().expect("frozen");
             store.rest();
         }
+        assert!(versions_built(&mut store, (1, 0..1, None)) <= 5);
     }
 }
 
@@ -170,4 +179,24 @@ fn a_lookup_of_a_wide_id_leaves_the_calling_thread() {
     let found = begun.finish(&[], &|_| false).expect("read").expect("found");
     let versions = found.by_id[&hash(0)].as_ref().expect("fits");
     assert_eq!(versions.counting().count(), 101);
+}
+
+#[test]
+fn pages_within_one_id_list_each_live_entry_once() {
+    let (mut store, mut known) = (
+        open_with(&SimFiles::new(), roomy_options()),
+        Known::default(),
+    );
+    // The corrections, in memory, cancel lines in a run.
+    for (revision, step) in [(0, 1), (1, 3)] {
+        store.checkpoint().expect("frozen");
+        store.rest();
+        let numbers = (0..60).step_by(step);
+        let posts = Vec::from_iter(numbers.map(|number| with_own_meter(revision, number)));
+        known.commit(&mut store, &posts);
+    }
+    // The turns combine both orders with filters, meters and sizes of pages.
+    for turn in 0..60 {
+        known.check_lists(&[store.reader()], turn);
+    }
 }

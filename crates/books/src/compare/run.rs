@@ -1,0 +1,87 @@
+//! What the closing of a tenant works with, and how it can end.
+//!
+//! Invariant: the tenants of a run share nothing that changes, except the flag that stops them.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use headcount_model::{Aggregate, Digest};
+use headcount_service_client::ServiceClient;
+use tokio::runtime::Handle;
+
+use super::survey::Task;
+use crate::bill::accounts::Account;
+use crate::bill::draft::Draft;
+use crate::error::Error;
+use crate::folder::Closing;
+use crate::format::manifest::Tenants;
+use crate::reads::{self, Question};
+use crate::schedule::periods::Periods;
+
+/// What all tenants of a run share.
+pub(crate) struct Run {
+    pub service: ServiceClient,
+    pub runtime: Handle,
+    pub periods: Periods,
+    pub closings: Arc<[Closing]>,
+    pub scratch: PathBuf,
+    pub recheck: bool,
+    pub refund_missing: bool,
+    /// Called with the number of entries of each page.
+    pub on_page: Box<dyn Fn(usize) + Send + Sync>,
+    pub is_stopped: AtomicBool,
+}
+
+pub(crate) enum Outcome {
+    Drafted {
+        draft: Box<Draft>,
+        /// Whether the draft still differed from the service after the last attempt.
+        is_busy: bool,
+        /// Whether the draft accepts that the service has lost data.
+        has_losses: bool,
+        /// Whether the tenant was reopened, and has usage in periods that its erasure made final.
+        has_unbilled: bool,
+    },
+    Erased,
+    /// The service has lost data. Holds the remedy for each loss.
+    Lost(Vec<String>),
+    /// The run was cancelled because another tenant failed.
+    Stopped,
+}
+
+/// Why an attempt has no draft.
+pub(super) enum Halt {
+    Ended(Outcome),
+    Failed(Error),
+}
+
+impl From<Error> for Halt {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+pub(crate) struct Tenant<'a> {
+    pub run: &'a Run,
+    pub name: &'a str,
+    pub task: &'a Task,
+    pub account: &'a Account,
+}
+
+impl Tenant<'_> {
+    /// The service's digest of a meter between two instants.
+    pub(super) fn read_span(&self, meter: &str, span: [&str; 2]) -> Result<Digest, Error> {
+        let (run, tenant) = (self.run, Tenants::Tenant(self.name.to_owned()));
+        let mut digest = Digest::default();
+        let question = Question {
+            meter,
+            measure: Aggregate::Digest,
+            span,
+        };
+        let add = |_, total| digest += Digest::from(total);
+        run.runtime
+            .block_on(reads::totals(&run.service, &tenant, question, add))?;
+        Ok(digest)
+    }
+}

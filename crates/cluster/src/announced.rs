@@ -1,0 +1,129 @@
+//! What a coordinator announces about its batches, and what it concludes from hearing itself.
+//!
+//! Invariant: an append of a batch returns only when no other coordinator can give an exact answer
+//! without that batch (docs/adr/0035-exact-at-any-coordinator.md).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until};
+
+use headcount_coordinator::{Audibility, Hearing};
+use headcount_log::{AppendError, Log};
+use headcount_log_amqp::{AmqpLog, Announcement, Confirmed, HeardNode, Nodes, Role};
+use headcount_model::NewItems;
+use headcount_replication::{Batch, Epoch};
+
+/// The state that a coordinator's announcements and its log share.
+pub(crate) struct Announced {
+    epoch: Epoch,
+    started: Instant,
+    /// Whether the broker has several addresses. A link between two of its nodes can then break
+    /// unnoticed, so that each coordinator hears only itself, while both still reach the queues.
+    has_several_nodes: bool,
+    /// The sequence of the last confirmed batch.
+    confirmed: AtomicU64,
+    audibility: Mutex<Audibility>,
+}
+
+impl Announced {
+    pub(crate) fn new(epoch: Epoch, broker_addresses: usize) -> Arc<Self> {
+        Arc::new(Self {
+            epoch,
+            started: Instant::now(),
+            has_several_nodes: broker_addresses > 1,
+            confirmed: AtomicU64::new(0),
+            audibility: Mutex::default(),
+        })
+    }
+
+    /// Completes an announcement that is about to be sent.
+    pub(crate) fn add_to(&self, own: Announcement) -> Announcement {
+        let (epoch, sequence) = (Some(self.epoch), self.confirmed.load(Ordering::Relaxed));
+        Announcement {
+            confirmed: vec![Confirmed { epoch, sequence }],
+            uptime_ms: self.started.elapsed().as_millis() as u64,
+            ..own
+        }
+    }
+
+    /// Takes the announcements of a subscription that has lasted since `listening_since`. Returns
+    /// `None` unless silence proves that there is no other coordinator.
+    pub(crate) fn hear(&self, nodes: &Nodes, listening_since: Option<Instant>) -> Option<Hearing> {
+        let coordinators = nodes
+            .values()
+            .filter(|node| node.announcement.role == Role::Coordinator);
+        let is_own = |node: &&HeardNode| node.announcement.epoch == Some(self.epoch);
+        let echo = coordinators.clone().find(is_own)?;
+        let sent_at = self
+            .started
+            .checked_add(Duration::from_millis(echo.announcement.uptime_ms));
+        // A clone of this process may have run for longer.
+        let echo_sent_at = sent_at.filter(|sent_at| *sent_at <= echo.seen_at)?;
+        self.audibility.lock().note_echo(echo_sent_at, echo.seen_at);
+        if self.has_several_nodes {
+            return None;
+        }
+        let others = coordinators.filter(|node| !is_own(node));
+        let quiet_since = others
+            .map(|node| node.seen_at)
+            .fold(listening_since?, Instant::max);
+        Some(Hearing {
+            quiet_since,
+            echo_sent_at,
+        })
+    }
+}
+
+/// A coordinator's log.
+#[derive(Clone)]
+pub(crate) struct AnnouncedLog {
+    pub log: AmqpLog,
+    pub announced: Arc<Announced>,
+}
+
+impl Log for AnnouncedLog {
+    async fn append(&self, batch: Arc<Batch>) -> Result<Option<NewItems>, AppendError> {
+        let (id, is_barrier) = (batch.id(), batch.is_barrier());
+        let has_content = batch.item_count() > 0 || !is_barrier && *batch != Batch::sentinel(id);
+        let new = self.log.append(batch).await?;
+        let (announced, now) = (&self.announced, Instant::now());
+        if !is_barrier {
+            announced.confirmed.store(id.sequence, Ordering::Relaxed);
+        }
+        let at = announced.audibility.lock().acknowledges_at(now);
+        if has_content && at > now {
+            sleep_until(at).await;
+        }
+        Ok(new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silence_is_evidence_only_on_a_broker_of_one_node() {
+        for (addresses, is_evidence) in [(1, true), (2, false)] {
+            let announced = Announced::new(Epoch(7), addresses);
+            let own = announced.add_to(Announcement {
+                role: Role::Coordinator,
+                epoch: Some(Epoch(7)),
+                ..Announcement::default()
+            });
+            let (announcement, seen_at) = (Arc::new(own), Instant::now());
+            let echo = HeardNode {
+                announcement,
+                seen_at,
+            };
+            let hearing = announced.hear(&Nodes::from([("k".to_owned(), echo)]), Some(seen_at));
+            assert_eq!(hearing.is_some(), is_evidence, "{addresses}");
+            // Either way, the echo soon spares posts their wait.
+            let later = seen_at + Duration::from_secs(3);
+            assert_eq!(announced.audibility.lock().acknowledges_at(later), later);
+        }
+    }
+}

@@ -1,0 +1,24 @@
+//! Plans an expiry of readings, carries balances and raises the horizon
+//! (docs/adr/0031-retention.md).
+//!
+//! Invariant: nothing here parses a command line or writes to a terminal.
+//!
+//! The `expirer` makes a `plan` from a `survey` of the meters that `names` chooses, including the
+//! `hidden` losses. Once the plan is confirmed, it lets `carry` move the balances.
+
+mod carry;
+mod error;
+mod expirer;
+mod expiry;
+mod hidden;
+mod names;
+mod options;
+mod plan;
+mod survey;
+
+pub use carry::{NamedBalance, Tally, Wallets};
+pub use error::Error;
+pub use expirer::Expirer;
+pub use hidden::{Credit, Hidden};
+pub use options::{Carry, Options};
+pub use plan::{Amounts, MeterSplit, Plan, amount_counts};

@@ -1,0 +1,149 @@
+//! Chooses the meters and dimensions that an expiry reads, if some tenants have very many.
+//!
+//! Invariant: a tenant's names never hide another tenant's meter or a name in `--carry`. The
+//! tenants whose meters are not all chosen are reported.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use headcount_books::{NameList, Tenants, confirm_names, divide_names};
+use headcount_client::MeterTenants;
+
+use crate::error::Error;
+use crate::expiry::{Expiry, Meter, with_prefix};
+use crate::options::Carry;
+
+/// A list with more names than this is divided by tenants.
+const LIST_NAMES_MAX: usize = 1_000;
+/// The meters that are read if the service can't list all at once. Each takes two reads or more.
+const METERS_MAX: usize = 1_000;
+/// With more dimensions than this in a meter, a tenant's carried readings are listed instead.
+pub(crate) const TENANT_DIMENSIONS_MAX: usize = 100;
+
+pub(crate) struct Chosen {
+    pub meters: Vec<Meter>,
+    /// Names the tenants that may have further meters.
+    pub unchecked: Option<String>,
+}
+
+/// Returns `None` if the tenants with too many names can't be told from the others.
+pub(crate) async fn read(expiry: &Expiry<'_>) -> Result<Option<Chosen>, Error> {
+    let whole = NameList::read(expiry.service, Tenants::Prefix(String::new())).await?;
+    let meters_max = if whole.is_truncated {
+        METERS_MAX
+    } else {
+        usize::MAX
+    };
+    let lists = if whole.is_truncated || whole.size() > LIST_NAMES_MAX {
+        divide(expiry, whole).await?
+    } else {
+        vec![whole]
+    };
+    let is_mixed =
+        |list: &NameList| list.is_truncated && matches!(list.tenants, Tenants::Prefix(_));
+    Ok((!lists.iter().any(is_mixed)).then(|| choose(&lists, &expiry.options.carry, meters_max)))
+}
+
+async fn divide(expiry: &Expiry<'_>, whole: NameList) -> Result<Vec<NameList>, Error> {
+    let Expiry {
+        service,
+        options,
+        start,
+        ..
+    } = expiry;
+    let excess = |list: &NameList| list.size().saturating_sub(LIST_NAMES_MAX);
+    let mut lists = divide_names(service, whole, excess).await?;
+    for Carry {
+        meter, dimensions, ..
+    } in &options.carry
+    {
+        let dimensions = Vec::from_iter(dimensions.iter().map(String::as_str));
+        confirm_names(service, &mut lists, (meter, &dimensions), *start).await?;
+    }
+    Ok(lists)
+}
+
+/// Chooses the carried meters, and those of the shortest lists, up to `meters_max`.
+fn choose(lists: &[NameList], flags: &[Carry], meters_max: usize) -> Chosen {
+    let mut lists = Vec::from_iter(lists);
+    lists.sort_by_key(|list| list.meters.len());
+    let is_known = |name: &&String| lists.iter().any(|list| list.meters.contains_key(*name));
+    let mut names = BTreeSet::from_iter(flags.iter().map(|flag| &flag.meter).filter(is_known));
+    let mut unchecked = Vec::new();
+    for &list in &lists {
+        let new = Vec::from_iter(list.meters.keys().filter(|name| !names.contains(name)));
+        let fits = names.len() + new.len() <= meters_max;
+        if fits {
+            names.extend(new);
+        }
+        unchecked.extend((!fits || list.is_truncated).then_some(list));
+    }
+    let meter = |name: &String| Meter {
+        name: name.clone(),
+        ..Meter::default()
+    };
+    let mut meters = BTreeMap::from_iter(names.into_iter().map(|name| (name, meter(name))));
+    add_owners(&mut meters, &lists);
+    for list in lists {
+        if list.is_truncated {
+            // The tenant may have any meter.
+            (meters.values_mut()).for_each(|meter| add_dimensions(meter, list, flags));
+            continue;
+        }
+        for name in list.meters.keys() {
+            if let Some(meter) = meters.get_mut(name) {
+                add_dimensions(meter, list, flags);
+            }
+        }
+    }
+    Chosen {
+        meters: meters.into_values().collect(),
+        unchecked: (!unchecked.is_empty()).then(|| NameList::owners(&unchecked)),
+    }
+}
+
+/// Confines each meter's reads to the lists that have the meter. A read passes every tenant that it
+/// selects, so otherwise tenants with meters of their own would take quadratic time.
+fn add_owners(meters: &mut BTreeMap<&String, Meter>, lists: &[&NameList]) {
+    // The tenant of a truncated list may have any meter. `METERS_MAX` then bounds the reads.
+    if lists.iter().any(|list| list.is_truncated) {
+        return;
+    }
+    let mut lists = lists.to_vec();
+    lists.sort_by_key(|&list| match &list.tenants {
+        Tenants::Tenant(name) | Tenants::Prefix(name) => name,
+    });
+    for list in &lists {
+        let owner = match &list.tenants {
+            Tenants::Tenant(name) => MeterTenants::One(name.clone()),
+            Tenants::Prefix(prefix) => with_prefix(prefix),
+        };
+        for name in list.meters.keys() {
+            if let Some(meter) = meters.get_mut(name) {
+                meter.owners.push(owner.clone());
+            }
+        }
+    }
+    // A meter that most lists have takes fewer requests if all tenants are read together.
+    for meter in meters.values_mut() {
+        if 2 * meter.owners.len() > lists.len() {
+            meter.owners.clear();
+        }
+    }
+}
+
+fn add_dimensions(meter: &mut Meter, list: &NameList, flags: &[Carry]) {
+    let listed = list.meters.get(&meter.name);
+    let is_long = listed.is_some_and(|names| names.len() > TENANT_DIMENSIONS_MAX);
+    match &list.tenants {
+        Tenants::Tenant(tenant) if list.is_truncated || is_long => {
+            meter.crowded.push(tenant.clone());
+            let flags = flags.iter().filter(|flag| flag.meter == meter.name);
+            let named = flags.flat_map(|flag| &flag.dimensions);
+            let named = named.filter(|name| list.has_dimension(&meter.name, name));
+            meter.dimensions.extend(named.cloned());
+        }
+        _ => meter
+            .dimensions
+            .extend(listed.into_iter().flatten().cloned()),
+    }
+}

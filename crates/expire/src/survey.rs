@@ -1,0 +1,88 @@
+//! Reads how much of each meter an expiry would remove, keep and carry.
+//!
+//! Invariant: nothing is written, and no tenant's amounts stay in memory.
+
+use std::collections::BTreeMap;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use headcount_model::Decimal;
+use jiff::Timestamp;
+
+use crate::carry::{Wallets, check_flags};
+use crate::error::Error;
+use crate::expiry::{END_OF_TIME, Expiry, Meter, params};
+use crate::hidden::Hidden;
+use crate::names::{self, Chosen};
+use crate::plan::{Amounts, MeterSplit};
+
+/// Meters that are read at once.
+const METERS_AT_ONCE_MAX: usize = 4;
+
+pub(crate) struct Survey {
+    pub splits: Vec<MeterSplit>,
+    /// Names the tenants that may have further meters.
+    pub unchecked: Option<String>,
+}
+
+/// Splits the meters at the new horizon. Returns `None` if the service can't list them.
+pub(crate) async fn survey(expiry: &Expiry<'_>) -> Result<Option<Survey>, Error> {
+    let options = expiry.options;
+    let Some(Chosen { meters, unchecked }) = names::read(expiry).await? else {
+        return Ok(None);
+    };
+    check_flags(&options.carry, &meters)?;
+    let splits = stream::iter(meters.iter().enumerate()).map(|(index, names)| {
+        let (number, all) = (index + 1, meters.len());
+        (expiry.on_stage)(format!("counting the amounts of meter {number} of {all}"));
+        split(expiry, names)
+    });
+    let mut splits: Vec<_> = splits.buffered(METERS_AT_ONCE_MAX).try_collect().await?;
+    // Until a purge, the service still names the meters of earlier expiries.
+    splits.retain(|split| split.expiring.count + split.staying.count > Decimal::ZERO);
+    Ok(Some(Survey { splits, unchecked }))
+}
+
+async fn split(expiry: &Expiry<'_>, names: &Meter) -> Result<MeterSplit, Error> {
+    let meter = &names.name;
+    let mut split = MeterSplit {
+        meter: meter.clone(),
+        wallets: Wallets::survey(expiry, names).await?,
+        ..MeterSplit::default()
+    };
+    let options = expiry.options;
+    let may_be_negative = options.allow_negative.contains(meter);
+    let mut credits = BTreeMap::new();
+    let note_credit = |tenant: &str, sum| {
+        credits.extend((sum < Decimal::ZERO).then(|| (tenant.to_owned(), sum)));
+    };
+    split.staying = amounts(expiry, names, [expiry.horizon, END_OF_TIME], note_credit).await?;
+    let note = |tenant: &str, sum: Decimal| {
+        // A purchase that stays would no longer pay for the usage that expires.
+        let credit = credits.get(tenant).filter(|_| sum > Decimal::ZERO);
+        if !may_be_negative {
+            split.note_expiring_sum(tenant, credit.map_or(sum, |credit| *credit + sum));
+        }
+    };
+    split.expiring = amounts(expiry, names, [expiry.start, expiry.horizon], note).await?;
+    if split.expiring.count > Decimal::ZERO && options.finds_objections {
+        split.hidden = Hidden::read(expiry, names, split.wallets.as_ref()).await?;
+    }
+    Ok(split)
+}
+
+/// Reads a period of a meter, and passes each tenant's sum to `each_sum`.
+async fn amounts(
+    expiry: &Expiry<'_>,
+    meter: &Meter,
+    [from, to]: [Timestamp; 2],
+    each_sum: impl FnMut(&str, Decimal),
+) -> Result<Amounts, Error> {
+    let pages =
+        |measure| expiry.pages_of(&meter.owners, params(&meter.name, measure, from, to), &[]);
+    let count = pages("count").total(|_, _| {}).await?;
+    if count == Decimal::ZERO {
+        return Ok(Amounts::default());
+    }
+    let sum = pages("sum").total(each_sum).await?;
+    Ok(Amounts { count, sum })
+}

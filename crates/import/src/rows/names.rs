@@ -1,0 +1,96 @@
+//! Turns cells into ids and tenants, and refuses those that an export has changed.
+//!
+//! Invariant: a value that stands for several others, such as `NULL` or `1.23457E+15`, would merge
+//! their rows. It counts only with `--literal`, or in an export of the service's own readings.
+
+use std::borrow::Cow;
+
+use headcount_model::{BYTE_ORDER_MARK, NameError, csv_unescaped};
+
+use super::Rows;
+use crate::options::Role;
+use crate::quote::shown;
+use crate::suspect::Suspect;
+use crate::value::{NOT_TEXT, Value};
+use crate::{Format, Problem, ReadError, Warning};
+
+impl Rows<'_> {
+    /// The id or the tenant in a cell.
+    pub(super) fn name<'v>(
+        &self,
+        role: Role,
+        value: &'v Value<'_>,
+        check: impl Fn(&str) -> Result<(), NameError>,
+    ) -> Result<Cow<'v, str>, Problem> {
+        let what = role.name();
+        let text = match value {
+            Value::Text(bytes) => {
+                let cell = str::from_utf8(bytes).map_err(|_| self.not_text())?;
+                self.unescaped(what, cell)?
+            }
+            Value::Joined(bytes) => str::from_utf8(bytes).map_err(|_| self.not_text())?.into(),
+            Value::Number(text) | Value::Rounded(text) => Cow::from(&**text),
+            Value::Null => return Err(Problem::NoValue(what, "is null")),
+            Value::Missing => return Err(Problem::NoValue(what, "is missing")),
+            Value::Time(_) => return Err(Problem::Unusable(what, NOT_TEXT)),
+            Value::Unusable(why) => return Err(Problem::Unusable(what, why)),
+        };
+        match check(&text) {
+            Ok(()) => self.refuse_suspect(role, &text).map(|()| text),
+            Err(NameError::Empty) => Err(Problem::NoValue(what, "must not be empty")),
+            Err(error) => Err(Problem::Name(what, error, shown(&*text))),
+        }
+    }
+
+    /// Fails if `text` can't be trusted in this role.
+    #[inline]
+    pub(crate) fn refuse_suspect(&self, role: Role, text: &str) -> Result<(), Problem> {
+        let suspect = match Suspect::of(text) {
+            _ if self.is_garbled(text) => Suspect::Garbled,
+            Some(suspect) if suspect.is_refused_as(role, text) && !self.options.as_posted() => {
+                suspect
+            }
+            _ => return Ok(()),
+        };
+        if self.options.is_literal(text.as_bytes()) {
+            return Ok(());
+        }
+        Err(Problem::Suspect(role.name(), text.to_owned(), suspect))
+    }
+
+    /// Warns of an id or a tenant that counts as written, but may not be meant so.
+    #[inline]
+    pub(crate) fn check_spelling(&mut self, line: u64, value: &str) -> Result<(), ReadError> {
+        // An export from the service has ids and tenants exactly as they were counted.
+        match self.warning_of(value).filter(|_| !self.options.as_posted()) {
+            Some(kind) => self.warn(line, kind, value.as_bytes()),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn warning_of(&self, value: &str) -> Option<Warning> {
+        let json = [Format::Json.name(), Format::Ndjson.name()];
+        let may_be_escaped = || !self.is_own_export && !json.contains(&self.detected.format);
+        if csv_unescaped(value).is_some() && !self.reads_shown() && may_be_escaped() {
+            return Some(Warning::Escaped);
+        }
+        let marked = value
+            .starts_with(BYTE_ORDER_MARK)
+            .then_some(Warning::Marked);
+        let null = Suspect::is_null(value).then_some(Warning::Null);
+        let kind = Warning::of(value).or(marked).or(null);
+        kind.filter(|_| !self.options.is_literal(value.as_bytes()))
+    }
+
+    /// Detects UTF-8 that was decoded as a single-byte encoding. Real text in such an encoding is
+    /// hardly ever valid UTF-8 by chance.
+    #[inline]
+    fn is_garbled(&self, value: &str) -> bool {
+        self.options.encoding.is_some_and(|encoding| {
+            encoding.is_single_byte()
+                && !value.is_ascii()
+                && self.detected.encoding == Some(encoding.name())
+                && str::from_utf8(&encoding.encode(value).0).is_ok()
+        })
+    }
+}

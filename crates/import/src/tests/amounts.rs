@@ -1,0 +1,140 @@
+//! The decimal separator and the currency, as all amounts of a column show them.
+//!
+//! Invariant: no amount is read before it has one value.
+
+use super::*;
+
+const WORDS: &str = "for=t value=n waits";
+const DOUBT: &str = "! line 2: value …with --decimal '.' or --decimal ','";
+
+fn rows(delimiter: char, amounts: &str) -> String {
+    let rows = amounts
+        .split(' ')
+        .map(|amount| format!("a{delimiter}\"{amount}\"\n"));
+    format!("id{delimiter}n\n{}", String::from_iter(rows))
+}
+
+#[test]
+fn one_amount_of_a_file_settles_the_separator_of_all() {
+    for (amounts, told) in [
+        ("2,25", &["2= --decimal ','", "a@t 2.25"][..]),
+        ("1,250.5", &["2= --decimal '.'", "a@t 1250.5"]),
+        (
+            "3.000 7 12,50",
+            &["4= --decimal ','", "a@t 3000", "a@t 7", "a@t 12.5"],
+        ),
+        ("3.000 12.50", &["3= --decimal '.'", "a@t 3", "a@t 12.5"]),
+        ("1,250 0.5", &["3= --decimal '.'", "a@t 1250", "a@t 0.5"]),
+        (
+            "1,250 0,125",
+            &["3= --decimal ','", "a@t 1.25", "a@t 0.125"],
+        ),
+        (
+            "1.250 1.000.000",
+            &["3= --decimal ','", "a@t 1250", "a@t 1000000"],
+        ),
+        ("12.50 3.000", &["a@t 12.5", "a@t 3"]),
+        (
+            "1.250 x 2,5",
+            &["4= --decimal ','", "a@t 1250", "3: value \"x\"…", "a@t 2.5"],
+        ),
+        ("1,250 7", &[DOUBT]),
+        ("1.250 1,250", &[DOUBT]),
+        ("$1.250", &[DOUBT]),
+    ] {
+        for delimiter in [',', ';', '\t'] {
+            check_file(rows(delimiter, amounts), WORDS, told);
+        }
+    }
+}
+
+#[test]
+fn a_point_before_three_digits_is_decimal_except_in_a_spreadsheets_export() {
+    let plain = ["a@t 1.137", "a@t 2"];
+    check_file(rows(',', "1.137 2"), WORDS, &plain);
+    check(rows(',', "1.137 2"), WORDS, &plain);
+    check_file(r#"{"id":"a","n":"1.137"}"#, WORDS, &plain[..1]);
+    for delimiter in [';', '\t'] {
+        let content = rows(delimiter, "1.137 2");
+        check_file(&content, WORDS, &[DOUBT]);
+        check(&content, WORDS, &["2 waits", DOUBT]);
+        check(&content, &format!("{WORDS} decimal=."), &plain);
+        check(
+            &content,
+            &format!("{WORDS} decimal=,"),
+            &["a@t 1137", "a@t 2"],
+        );
+    }
+    // The decimal comma of another column takes that assumption away.
+    check_file(
+        "id,n,m\na,1.137,\"2,5\"\n",
+        "for=t value=n value=m",
+        &[DOUBT],
+    );
+}
+
+#[test]
+fn a_pipe_waits_from_its_first_doubtful_amount() {
+    let (content, stopped) = (rows(';', "7 3.000 8"), "! the reading was stopped");
+    let open = |content: &str| events(content.as_bytes().chain(Stopped), WORDS);
+    assert_eq!(open(&content), ["a@t 7", "3 waits", stopped]);
+    let told = [
+        "a@t 7",
+        "3 waits",
+        "5= --decimal ','",
+        "a@t 3000",
+        "a@t 8",
+        "a@t 12.5",
+        stopped,
+    ];
+    assert_eq!(open(&format!("{content}a;12,50\n")), told);
+}
+
+#[test]
+fn a_contradiction_refuses_a_file_and_makes_a_row_of_a_pipe_invalid() {
+    for (amounts, why) in [
+        (
+            "1.5 2,5 3",
+            "\"2,5\" has another decimal separator than \"1.5\" on line 2…--decimal",
+        ),
+        (
+            "$1.5 2€ 3",
+            "\"2€\" has another currency than \"$1.5\" on line 2…meter of its own",
+        ),
+        (
+            "$1.5 ¥2 3",
+            "\"¥2\" has another currency than \"$1.5\" on line 2…meter of its own",
+        ),
+    ] {
+        let content = rows(';', amounts);
+        check_file(
+            &content,
+            WORDS,
+            &["a@t 1.5", &format!("! line 3: value {why}")],
+        );
+        check(
+            &content,
+            WORDS,
+            &["a@t 1.5", &format!("3: value {why}"), "a@t 3"],
+        );
+    }
+    let told = [
+        "a@t 1.5",
+        "3: value \"2,5\" of \"n\" does not fit --decimal…",
+    ];
+    check_file(rows(';', "1.5 2,5"), "for=t value=n decimal=.", &told);
+}
+
+#[test]
+fn a_currency_may_have_several_names_and_each_column_its_own() {
+    check_file(
+        rows(';', "$1 2USD US$3 4"),
+        WORDS,
+        &["a@t 1", "a@t 2", "a@t 3", "a@t 4"],
+    );
+    check_file(
+        "id;n;m\na;$1;2€\nb;$3;4 EUR\n",
+        "for=t value=n value=m",
+        &["a@t 1 2", "b@t 3 4"],
+    );
+}

@@ -1,0 +1,11 @@
+//! The connection of a command to a service: it retries requests, and reads lists page by page.
+//!
+//! Invariant: nothing here writes to a terminal. The command decides how a wait is shown.
+
+mod pages;
+mod service;
+mod words;
+
+pub use pages::{List, MeterList, PageSize, Pages, ReadingList};
+pub use service::{Retry, RetryLimits, ServiceClient};
+pub use words::{first_names, remedy};

@@ -1,0 +1,128 @@
+//! What `"exact": true` promises across coordinators, and after queues have lost their last
+//! batches.
+//!
+//! Invariant: an exact answer includes everything that any coordinator acknowledged before.
+
+use std::time::{Duration, Instant};
+
+use crate::cluster::{Cluster, Setup};
+use crate::node::{ApiResponse, items};
+use crate::wait;
+
+const NAMES: [&str; 3] = ["c1", "c2", "c3"];
+/// After this silence of the others, a coordinator reads without barriers.
+const ALONE_AFTER: Duration = Duration::from_secs(7);
+const COUNT: &str = "/items/asd/count";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_default_read_includes_the_posts_of_a_coordinator_that_just_started() {
+    let mut cluster = Cluster::start(Setup::new().coordinators(2).patient()).await;
+    cluster.coordinator(1).process.terminate();
+    let stopped = Instant::now();
+    while stopped.elapsed() < ALONE_AFTER {
+        assert_eq!(cluster.exact_count(0, "asd", "").await, 0);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+
+    cluster.coordinator(1).process.restart();
+    for posted in 1..=30 {
+        cluster.post_surely(1, &items("asd", posted, 1)).await;
+        assert_eq!(cluster.exact_count(0, "asd", "").await, posted);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_coordinator_without_the_broker_counts_but_is_not_exact() {
+    let mut cluster = Cluster::start(Setup::new().coordinators(2)).await;
+    cluster.post_surely(0, &items("asd", 0, 10)).await;
+    cluster.coordinator(0).links.down();
+    cluster.post_surely(1, &items("asd", 10, 5)).await;
+    let answer = cluster.get(0, COUNT).await;
+    assert_eq!(answer.json["exact"], false, "{}", answer.text);
+    assert!(answer.json["count"].as_u64() >= Some(10), "{}", answer.text);
+
+    cluster.coordinator(0).links.up();
+    assert_eq!(cluster.exact_count(0, "asd", "").await, 15);
+}
+
+/// The counters hold 10 items, and their queues 100 more, which the last coordinator acknowledged.
+async fn with_backlog(coordinators: usize) -> Cluster {
+    let mut cluster = Cluster::start(Setup::new().coordinators(coordinators)).await;
+    let last = coordinators - 1;
+    cluster.post_surely(last, &items("asd", 0, 10)).await;
+    for name in NAMES {
+        cluster.counter_holds(name, 10).await;
+    }
+    for name in NAMES {
+        cluster.counter(name).process.terminate();
+    }
+    cluster.post_surely(last, &items("asd", 10, 100)).await;
+    cluster
+}
+
+fn purge_queues(cluster: &Cluster) {
+    for name in NAMES {
+        let purged = (cluster.vhost).purge(cluster.broker.node(0), &Cluster::queue(name));
+        assert_ne!(purged, 0, "{name}");
+    }
+}
+
+async fn assert_loss_is_reported(cluster: &mut Cluster) {
+    for name in NAMES {
+        cluster.counter(name).process.restart();
+    }
+    for name in NAMES {
+        cluster.counter_holds(name, 10).await;
+    }
+    cluster.shows_nothing_exactly("asd", 3_000).await;
+    let strong = format!("{COUNT}?consistency=strong&timeout_ms=3000");
+    let answer = cluster.get(0, &strong).await;
+    assert_ne!(answer.json["exact"], true, "{}", answer.text);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_purged_backlog_is_noticed_after_its_coordinator_has_restarted() {
+    let mut cluster = with_backlog(1).await;
+    cluster.coordinator(0).process.terminate();
+    purge_queues(&cluster);
+    cluster.coordinator(0).process.restart();
+    assert_loss_is_reported(&mut cluster).await;
+
+    cluster.accept_loss();
+    assert_eq!(cluster.exact_count(0, "asd", "").await, 10);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_purged_backlog_is_noticed_by_another_coordinator() {
+    let mut cluster = with_backlog(2).await;
+    for name in NAMES {
+        let (node, queue) = (
+            cluster.broker.node(0),
+            format!("headcount.generation.{name}"),
+        );
+        wait::until("a sentinel beside the generation", async || {
+            let ready = cluster.vhost.ready(node, &queue)?;
+            (ready >= 2).ok_or(format!("{ready} messages"))
+        })
+        .await;
+    }
+    purge_queues(&cluster);
+    assert_loss_is_reported(&mut cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_that_outlives_its_coordinator_is_no_loss() {
+    let mut cluster = with_backlog(1).await;
+    cluster.coordinator(0).process.terminate();
+    cluster.coordinator(0).process.restart();
+    let url = cluster.coordinator(0).process.url();
+    let strong = format!("{url}{COUNT}?consistency=strong&timeout_ms=30000");
+    // The read waits for the coordinator's startup, which needs the counters.
+    let read = tokio::spawn(ApiResponse::of(cluster.http.get(strong)));
+    for name in NAMES {
+        cluster.counter(name).process.restart();
+    }
+    let answer = read.await.expect("no panic");
+    assert_eq!(answer.json["count"], 110, "{}", answer.text);
+    assert_eq!(answer.json["exact"], true, "{}", answer.text);
+}
