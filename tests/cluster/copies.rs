@@ -89,7 +89,7 @@ async fn every_coordinator_reports_a_gap_that_all_counters_share() {
     cluster.post_surely(0, &items("asd", 10, 100)).await;
     let node = cluster.broker.node(0);
     for name in COUNTERS {
-        assert!(cluster.vhost.purge(node, &Cluster::queue(name)) > 0);
+        cluster.vhost.purge_backlog(node, &Cluster::queue(name));
     }
     cluster.post_surely(0, &items("asd", 110, 10)).await;
     for name in COUNTERS {

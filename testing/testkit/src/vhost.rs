@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::broker::{Broker, PASSWORD, USER};
 use crate::broker_node::{BrokerNode, major};
+use crate::wait;
 
 /// A virtual host, with the actions of an operator.
 #[derive(Debug, Clone)]
@@ -147,6 +148,19 @@ impl Vhost {
     pub fn purge(&self, node: &BrokerNode, queue: &str) -> u64 {
         let what = "{ok, Count} = rabbit_amqqueue:purge(Q), Count";
         number(self.with_queue(node, queue, what)).expect("a queue")
+    }
+
+    /// Purges the batches that were posted since the queue's consumer stopped. Until the broker has
+    /// noticed that the consumer is gone, a batch is not ready, and would stay.
+    #[track_caller]
+    pub fn purge_backlog(&self, node: &BrokerNode, queue: &str) {
+        wait::until_blocking("a batch and no consumer", || {
+            match (self.consumers(node, queue), self.ready(node, queue)) {
+                (Ok(0), Ok(1..)) => Ok(()),
+                seen => Err(seen),
+            }
+        });
+        assert_ne!(self.purge(node, queue), 0, "{queue}");
     }
 
     #[track_caller]

@@ -306,7 +306,7 @@ async fn only_a_complete_counter_makes_a_backup() {
     cluster.post_surely(0, &items("asd", 10, 10)).await;
     cluster
         .vhost
-        .purge(cluster.broker.node(0), &Cluster::queue("c1"));
+        .purge_backlog(cluster.broker.node(0), &Cluster::queue("c1"));
     cluster.counter("c1").process.restart();
     // The next batch shows the hole.
     cluster.post_surely(0, &items("asd", 20, 10)).await;

@@ -68,15 +68,7 @@ async fn the_status_names_the_counter_and_the_cause() {
     cluster.counter("c3").process.terminate();
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     let queue = Cluster::queue("c3");
-    // Until the broker has noticed that the consumer is gone, the batch is not ready, and stays.
-    let (vhost, node) = (&cluster.vhost, cluster.broker.node(0));
-    wait::until_blocking("a batch and no consumer", || {
-        match (vhost.consumers(node, &queue), vhost.ready(node, &queue)) {
-            (Ok(0), Ok(1..)) => Ok(()),
-            seen => Err(seen),
-        }
-    });
-    assert!(vhost.purge(node, &queue) > 0);
+    cluster.vhost.purge_backlog(cluster.broker.node(0), &queue);
     cluster.counter("c3").process.restart();
     cluster.post_surely(0, &items("asd", 10, 10)).await;
     let healed = ["c3 last catch-up: ", "batches were missing in its queue"];
