@@ -252,7 +252,8 @@ fn explain(request: &LossRequest, plan: &LossPlan) -> String {
     text.push_str(&left_out(plan));
     if !plan.silent.is_empty() {
         text.push_str(&format!(
-            "These counters did not answer and may still have the missing batches: {}.\n",
+            "These counters did not answer, or still read their queues, and may have the missing \
+             batches: {}.\n",
             plan.silent.join(", ")
         ));
     }
