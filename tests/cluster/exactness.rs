@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, Setup};
-use crate::node::{ApiResponse, items};
+use crate::node::{ApiResponse, Ran, items, run};
 use crate::wait;
 
 const NAMES: [&str; 3] = ["c1", "c2", "c3"];
@@ -62,8 +62,7 @@ async fn with_backlog(coordinators: usize) -> Cluster {
 
 fn purge_queues(cluster: &Cluster) {
     for name in NAMES {
-        let purged = (cluster.vhost).purge(cluster.broker.node(0), &Cluster::queue(name));
-        assert_ne!(purged, 0, "{name}");
+        (cluster.vhost).purge_backlog(cluster.broker.node(0), &Cluster::queue(name));
     }
 }
 
@@ -125,4 +124,49 @@ async fn a_backlog_that_outlives_its_coordinator_is_no_loss() {
     let answer = read.await.expect("no panic");
     assert_eq!(answer.json["count"], 110, "{}", answer.text);
     assert_eq!(answer.json["exact"], true, "{}", answer.text);
+}
+
+fn back_up(cluster: &mut Cluster, counter: &str) -> Ran {
+    let (url, secret) = (cluster.counter(counter).process.url(), cluster.secret());
+    let to = cluster.data_dir("backup").display().to_string();
+    let source = ["--url", &url, "--cluster-secret-file", &secret];
+    run(&[&["backup", "--json", "--to", &to], &source[..]].concat())
+}
+
+/// The counter has a hole from its start until it has applied the large post.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_waits_for_a_backlog_that_outlives_its_coordinator() {
+    const ITEMS: u64 = 50_000;
+    let mut cluster = Cluster::start(Setup::new().coordinators(2)).await;
+    cluster.counter("c1").process.terminate();
+    cluster.post_surely(1, &items("asd", 0, ITEMS)).await;
+    cluster.coordinator(1).process.terminate();
+    cluster.counter("c1").process.restart();
+    wait::until("a counter that knows of its backlog", async || {
+        let c1 = &cluster.counters(0).await?["c1"];
+        (c1["position"]["holes"] == 1 || c1["items"] == ITEMS).ok_or(c1.to_string())
+    })
+    .await;
+
+    let ran = back_up(&mut cluster, "c1");
+    let summary: serde_json::Value = serde_json::from_str(&ran.stdout).expect(&ran.stderr);
+    assert_eq!(summary["items"], ITEMS, "{summary}");
+}
+
+/// A majority had the post, so no sentinel makes a hole.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_counter_whose_backlog_was_purged_makes_no_backup_while_its_peers_are_down() {
+    let mut cluster = Cluster::start(Setup::new()).await;
+    cluster.counter("c1").process.terminate();
+    cluster.post_surely(0, &items("asd", 0, 10)).await;
+    (cluster.vhost).purge_backlog(cluster.broker.node(0), &Cluster::queue("c1"));
+    for name in ["c2", "c3"] {
+        cluster.counter_holds(name, 10).await;
+        cluster.counter(name).process.terminate();
+    }
+    cluster.counter("c1").process.restart();
+
+    let refused = back_up(&mut cluster, "c1");
+    assert!(refused.stderr.contains("may lack items"), "{refused:?}");
+    assert!(!refused.status.success(), "{refused:?}");
 }

@@ -56,6 +56,7 @@ pub struct CounterNode<S: Store> {
     pub presence: Presence,
     pass_barriers: PassBarriers,
     peers: Peers,
+    expected: Expected,
 }
 
 impl<S: Store> CounterNode<S> {
@@ -94,6 +95,7 @@ impl<S: Store> CounterNode<S> {
             name: name.clone(),
             nodes: presence.nodes(),
         };
+        let expected = amqp.expected.clone();
         let log = AmqpLog::start(amqp, role);
         let barriers = Barriers::new(counter.clone(), log, settings.barrier_epochs);
         let distrust = distrust(&presence, name.clone());
@@ -114,6 +116,7 @@ impl<S: Store> CounterNode<S> {
         Self {
             pass_barriers,
             peers,
+            expected,
             counter,
             control,
             task,
@@ -130,8 +133,14 @@ impl<S: Store> CounterNode<S> {
         let nodes = self.presence.nodes();
         let distrust =
             move |name: &str| amqp::may_be_bypassed(&nodes.borrow(), name, Instant::now());
+        let (pass_barriers, peers) = (Arc::clone(&self.pass_barriers), Arc::clone(&self.peers));
+        let expected = self.expected.clone();
         backups
-            .in_cluster(Arc::clone(&self.pass_barriers), Arc::clone(&self.peers))
+            .in_cluster(
+                pass_barriers,
+                peers,
+                Arc::new(move || expected.requirement()),
+            )
             .distrusting(Arc::new(distrust))
     }
 

@@ -19,7 +19,7 @@ pub use query::local::{Disconnected, LocalCounter};
 pub use replication::anti_entropy::{
     AntiEntropy, AntiEntropyOptions, Cluster, Distrust, NotReached, Peers,
 };
-pub use replication::backup::{BackupChunks, Backups, CopyFiles, PassBarriers};
+pub use replication::backup::{BackupChunks, Backups, CopyFiles, Lacking, PassBarriers};
 pub use replication::barriers::{Barriers, NoBarrier};
 pub use replication::handover::{Handover, NotHandedOver};
 pub use replication::merge_harm::{Harm, MergeHarm};

@@ -25,14 +25,14 @@ use crate::error::{Code, Problem};
 use crate::request::grant::Needed;
 use crate::route_table::RouteTable;
 use headcount_auth::ClusterSecret;
-use headcount_coordinator::PartitionedCoordinator;
+use headcount_coordinator::{CounterInfo, PartitionedCoordinator};
 use headcount_model::Partition;
 use headcount_replication::CounterName;
 use headcount_rpc::messages::{
     BACKUP_DONE_PATH, BACKUP_PATH, BACKUP_PLAN_PATH, BackupDone, BackupPlan, BackupRequest,
     PlannedStore, SecretFile,
 };
-use headcount_rpc::{BackupRefused, BackupSource};
+use headcount_rpc::{BackupRefused, BackupSource, QueryError, Status};
 use headcount_runtime::clock::now_ms;
 
 /// Request bodies are small: they list at most the runs of one store.
@@ -239,16 +239,13 @@ async fn plan(State(backups): State<Arc<Backups>>) -> Result<Response, Problem> 
         }
     };
     let mut stores = Vec::new();
-    for (number, counters) in (0..).zip(join_all(parts.iter().map(|part| part.counters())).await) {
-        for counter in counters {
-            if counter.url.is_some() && counter.status.is_ok_and(|status| status.is_whole()) {
-                stores.push(PlannedStore {
-                    counter: counter.name,
-                    partition: Partition(number),
-                    url: counter.url,
-                });
-            }
-        }
+    let all = join_all(parts.iter().map(|part| part.counters())).await;
+    for (number, counters) in (0..).zip(all) {
+        stores.extend(sources(counters).into_iter().map(|counter| PlannedStore {
+            counter: counter.name,
+            partition: Partition(number),
+            url: counter.url,
+        }));
     }
     Ok(message(&BackupPlan {
         now_ms: now_ms(),
@@ -257,6 +254,21 @@ async fn plan(State(backups): State<Arc<Backups>>) -> Result<Response, Problem> 
         needs_keys,
         ..BackupPlan::default()
     }))
+}
+
+/// The counters that a backup may come from: the whole ones, or else those that may only have a
+/// backlog, which shows as a hole or as a late status. Each counter checks that for itself.
+fn sources(mut counters: Vec<CounterInfo>) -> Vec<CounterInfo> {
+    let is_whole = |counter: &CounterInfo| counter.status.as_ref().is_ok_and(Status::is_whole);
+    counters.retain(|counter| counter.url.is_some());
+    if counters.iter().any(is_whole) {
+        counters.retain(is_whole);
+    }
+    counters.retain(|counter| match &counter.status {
+        Ok(status) => status.complete,
+        Err(error) => *error == QueryError::Busy,
+    });
+    counters
 }
 
 async fn back_up(
@@ -314,12 +326,9 @@ async fn refer_to_counters(State(backups): State<Arc<Backups>>) -> Problem {
     let Source::Cluster(coordinator) = &backups.source else {
         return Problem::not_found();
     };
-    let counters = coordinator.counters().await;
-    let complete = counters.into_iter().filter_map(|counter| {
-        let is_whole = counter.status.is_ok_and(|status| status.is_whole());
-        let url = counter.url.filter(|_| is_whole)?;
-        Some(format!("{} at {url}", counter.name))
-    });
+    let all = join_all(coordinator.parts().iter().map(|part| part.counters())).await;
+    let complete = (all.into_iter().flat_map(sources))
+        .filter_map(|counter| Some(format!("{} at {}", counter.name, counter.url?)));
     let complete: Vec<String> = complete.collect();
     Problem::misdirected(match complete.as_slice() {
         [] => "A coordinator stores no items, and no counter is complete now.".to_owned(),
@@ -345,5 +354,49 @@ impl From<BackupRefused> for Problem {
             BackupRefused::Full(_) => Self::disk_full(detail),
             BackupRefused::Counter(error) => error.into(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn counter(name: &str) -> CounterInfo {
+        let status = |complete, holes| {
+            Ok(Status {
+                complete,
+                holes,
+                ..Status::default()
+            })
+        };
+        CounterInfo {
+            name: name.to_owned(),
+            partition: None,
+            status: match name {
+                "whole" => status(true, 0),
+                "hole" => status(true, 1),
+                "incomplete" => status(false, 0),
+                "busy" => Err(QueryError::Busy),
+                _ => Err(QueryError::Unreachable(String::new())),
+            },
+            queue_messages: None,
+            lag_batches: None,
+            lag_ms: None,
+            last_seen_ms_ago: None,
+            url: Some(format!("http://{name}")),
+            placement: None,
+            moving: None,
+        }
+    }
+
+    #[test]
+    fn counters_with_a_backlog_are_sources_only_if_none_is_whole() {
+        let names = |all: &[&str]| {
+            let sources = sources(all.iter().copied().map(counter).collect());
+            Vec::from_iter(sources.into_iter().map(|counter| counter.name))
+        };
+        let all = ["down", "hole", "incomplete", "busy", "whole"];
+        assert_eq!(names(&all), ["whole"]);
+        assert_eq!(names(&all[..4]), ["hole", "busy"]);
     }
 }

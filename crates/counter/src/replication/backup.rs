@@ -17,7 +17,7 @@ use crate::{Distrust, LocalCounter, Peers};
 use headcount_replication::{BatchId, Requirement};
 use headcount_rpc::{
     BackupObstacle, BackupRefused, BackupSource, ColdEpochs, QueryError, ReadRequirement, Replica,
-    SnapshotStream,
+    SnapshotStream, Status,
 };
 use headcount_runtime::clock::now_ms;
 use headcount_store::{StoreError, StoreReader};
@@ -33,10 +33,13 @@ pub type CopyFiles = Arc<dyn Fn(&[String], u64) -> Result<BackupChunks, StoreErr
 pub type PassBarriers =
     Arc<dyn Fn() -> BoxFuture<'static, Result<Vec<BatchId>, NoBarrier>> + Send + Sync>;
 
+/// Returns the batches that the counter has heard to be confirmed, and lacks.
+pub type Lacking = Arc<dyn Fn() -> Requirement + Send + Sync>;
+
 /// Timeout for a peer to report its position.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Timeout for the counter to get what its peers have.
+/// Timeout for the counter to get batches that it knows of.
 const COVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes backups of one counter, one at a time.
@@ -47,6 +50,7 @@ pub struct Backups<R> {
     pass_barriers: PassBarriers,
     peers: Peers,
     distrust: Distrust,
+    lacking: Lacking,
     /// Whether the counter is standalone: all acknowledged data is committed, even on a full disk.
     is_alone: bool,
     one: Arc<Semaphore>,
@@ -63,14 +67,15 @@ impl<R: StoreReader> Backups<R> {
             pass_barriers: Arc::new(|| async { Ok(Vec::new()) }.boxed()),
             peers: Arc::new(Vec::new),
             distrust: Arc::new(|_| None),
+            lacking: Arc::new(Requirement::default),
             is_alone: true,
             one: Arc::new(Semaphore::new(1)),
         }
     }
 
     /// Sets how a counter of a cluster proves that it has everything.
-    pub fn in_cluster(mut self, pass_barriers: PassBarriers, peers: Peers) -> Self {
-        (self.pass_barriers, self.peers) = (pass_barriers, peers);
+    pub fn in_cluster(mut self, pass: PassBarriers, peers: Peers, lacking: Lacking) -> Self {
+        (self.pass_barriers, self.peers, self.lacking) = (pass, peers, lacking);
         self.is_alone = false;
         self
     }
@@ -87,7 +92,8 @@ impl<R: StoreReader> Backups<R> {
     /// The counter may be incomplete, or is in a cluster and cannot write a checkpoint.
     pub async fn prepare(&self) -> Result<(), BackupRefused> {
         tracing::info!(counter = self.counter.name(), "backup requested");
-        self.check_complete().await?;
+        // A hole counts only after the barriers: a sentinel makes one of a mere backlog.
+        self.check(|status| status.complete).await?;
         let passed = (self.pass_barriers)().await;
         let barriers = passed.map_err(|error| {
             BackupRefused::NotComplete(
@@ -96,6 +102,8 @@ impl<R: StoreReader> Backups<R> {
             )
         })?;
         self.get_what_peers_have(&barriers).await?;
+        self.check(Status::is_whole).await?;
+        self.get_what_was_confirmed().await?;
         match self.control.send(Command::Checkpoint).await {
             Ok(()) => {}
             // The backup reads the unflushed commits from memory.
@@ -104,7 +112,7 @@ impl<R: StoreReader> Backups<R> {
             Err(error) => return Err(QueryError::Unreachable(error.to_string()).into()),
         }
         // Check again: the checkpoint includes any loss reported in the meantime.
-        self.check_complete().await
+        self.check(Status::is_whole).await
     }
 
     async fn begin(&self, has: Vec<String>) -> Result<SnapshotStream, BackupRefused> {
@@ -163,13 +171,7 @@ impl<R: StoreReader> Backups<R> {
         if let Some(why) = doubt {
             return Err(BackupRefused::NotComplete(BackupObstacle::Unready, why));
         }
-        let all = ReadRequirement {
-            batches,
-            wait: COVER_TIMEOUT,
-            cold: ColdEpochs::Digest,
-            ..ReadRequirement::default()
-        };
-        if self.counter.coverage(&all).await?.has_batches {
+        if self.gets(batches).await? {
             Ok(())
         } else {
             let why = format!(
@@ -181,13 +183,39 @@ impl<R: StoreReader> Backups<R> {
         }
     }
 
-    async fn check_complete(&self) -> Result<(), BackupRefused> {
+    /// Waits for the batches that other nodes have announced. If the queue has lost its last batches
+    /// and the peers are down, neither a hole nor a comparison shows them.
+    async fn get_what_was_confirmed(&self) -> Result<(), BackupRefused> {
+        if self.gets((self.lacking)()).await? {
+            return Ok(());
+        }
+        let why = format!(
+            "the counter {} may lack items: confirmed batches have not come through its queue; \
+             start the other counters, and see headcount status",
+            self.counter.name()
+        );
+        Err(BackupRefused::NotComplete(BackupObstacle::Unready, why))
+    }
+
+    /// Whether the counter has `batches` within [`COVER_TIMEOUT`].
+    async fn gets(&self, batches: Requirement) -> Result<bool, QueryError> {
+        let all = ReadRequirement {
+            batches,
+            wait: COVER_TIMEOUT,
+            cold: ColdEpochs::Digest,
+            ..ReadRequirement::default()
+        };
+        Ok(self.counter.coverage(&all).await?.has_batches)
+    }
+
+    /// Refuses with the cause and the remedy, unless the counter consumes and `suffices` holds.
+    async fn check(&self, suffices: fn(&Status) -> bool) -> Result<(), BackupRefused> {
         let (name, status) = (self.counter.name(), self.counter.status().await?);
         if let Some(problem) = status.problem.as_ref().filter(|_| !self.is_alone) {
             let why = format!("the counter {name} takes nothing from its queue: {problem}");
             return Err(BackupRefused::NotComplete(BackupObstacle::Lasting, why));
         }
-        if status.is_whole() {
+        if suffices(&status) {
             return Ok(());
         }
         let why = status.lack().map(|why| format!(": {why}"));

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::announcement::Confirmed;
-use headcount_replication::{Epoch, Sequence};
+use headcount_replication::{Epoch, Requirement, Sequence};
 
 /// Maximum epochs to keep. Any one of them that a counter lacks prevents exact answers.
 const EPOCHS_MAX: usize = 64;
@@ -58,6 +58,15 @@ impl Expected {
         if has_room && lasts.get(&epoch) < Some(&sequence) && self.lacks(epoch, sequence) {
             lasts.insert(epoch, sequence);
         }
+    }
+
+    /// The confirmed batches of each epoch in which the store may lack some.
+    pub fn requirement(&self) -> Requirement {
+        let mut requirement = Requirement::default();
+        for (&epoch, &sequence) in self.lasts.lock().iter() {
+            requirement.add(epoch, sequence);
+        }
+        requirement
     }
 
     /// The last batch of each epoch that the store still lacks.

@@ -23,6 +23,7 @@ use headcount_rpc::{
 use headcount_store::Store;
 use headcount_store::memory::{MemoryReader, MemoryStore};
 
+mod backups;
 mod healing;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
