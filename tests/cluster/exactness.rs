@@ -7,11 +7,14 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, Setup};
 use crate::node::{ApiResponse, Ran, items, run};
+use crate::tcp_proxy::Forwarding;
 use crate::wait;
 
 const NAMES: [&str; 3] = ["c1", "c2", "c3"];
 /// After this silence of the others, a coordinator reads without barriers.
 const ALONE_AFTER: Duration = Duration::from_secs(7);
+/// By then, a coordinator has usually seen that a majority holds its last batch.
+const SETTLED_AFTER: Duration = Duration::from_secs(3);
 const COUNT: &str = "/items/asd/count";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -133,15 +136,17 @@ fn back_up(cluster: &mut Cluster, counter: &str) -> Ran {
     run(&[&["backup", "--json", "--to", &to], &source[..]].concat())
 }
 
-/// The counter has a hole from its start until it has applied the large post.
+/// The counter has a hole from its start until the post has come through its slow link.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_waits_for_a_backlog_that_outlives_its_coordinator() {
-    const ITEMS: u64 = 50_000;
+    const ITEMS: u64 = 10_000;
     let mut cluster = Cluster::start(Setup::new().coordinators(2)).await;
     cluster.counter("c1").process.terminate();
     cluster.post_surely(1, &items("asd", 0, ITEMS)).await;
     cluster.coordinator(1).process.terminate();
-    cluster.counter("c1").process.restart();
+    let c1 = cluster.counter("c1");
+    c1.links.flow(Forwarding::Pass, Forwarding::Slow);
+    c1.process.restart();
     wait::until("a counter that knows of its backlog", async || {
         let c1 = &cluster.counters(0).await?["c1"];
         (c1["position"]["holes"] == 1 || c1["items"] == ITEMS).ok_or(c1.to_string())
@@ -162,9 +167,13 @@ async fn a_counter_whose_backlog_was_purged_makes_no_backup_while_its_peers_are_
     (cluster.vhost).purge_backlog(cluster.broker.node(0), &Cluster::queue("c1"));
     for name in ["c2", "c3"] {
         cluster.counter_holds(name, 10).await;
+    }
+    tokio::time::sleep(SETTLED_AFTER).await;
+    for name in ["c2", "c3"] {
         cluster.counter(name).process.terminate();
     }
     cluster.counter("c1").process.restart();
+    cluster.counter_holds("c1", 0).await;
 
     let refused = back_up(&mut cluster, "c1");
     assert!(refused.stderr.contains("may lack items"), "{refused:?}");
