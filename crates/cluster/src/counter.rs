@@ -95,8 +95,7 @@ impl<S: Store> CounterNode<S> {
             name: name.clone(),
             nodes: presence.nodes(),
         };
-        let expected = amqp.expected.clone();
-        let log = AmqpLog::start(amqp, role);
+        let log = AmqpLog::start(amqp.clone(), role);
         let barriers = Barriers::new(counter.clone(), log, settings.barrier_epochs);
         let distrust = distrust(&presence, name.clone());
         let cluster = surroundings(&presence, remotes, name);
@@ -116,7 +115,7 @@ impl<S: Store> CounterNode<S> {
         Self {
             pass_barriers,
             peers,
-            expected,
+            expected: amqp.expected,
             counter,
             control,
             task,
