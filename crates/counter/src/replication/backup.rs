@@ -183,8 +183,8 @@ impl<R: StoreReader> Backups<R> {
         }
     }
 
-    /// Waits for the batches that other nodes have announced. If the queue has lost its last batches
-    /// and the peers are down, neither a hole nor a comparison shows them.
+    /// Waits for the batches that other nodes have announced. If the queue has lost its last
+    /// batches and the peers are down, neither a hole nor a comparison shows them.
     async fn get_what_was_confirmed(&self) -> Result<(), BackupRefused> {
         if self.gets((self.lacking)()).await? {
             return Ok(());

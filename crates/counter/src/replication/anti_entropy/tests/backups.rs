@@ -6,8 +6,8 @@ use super::*;
 use crate::Backups;
 use headcount_rpc::BackupRefused;
 
-/// Prepares a backup of a counter that has committed the sentinel 2, has heard that the batches up to
-/// `confirmed` exist, and has the batches `queued` in its queue. Returns its items afterwards.
+/// Prepares a backup of a counter that has committed the sentinel 2, has heard that the batches up
+/// to `confirmed` exist, and has the batches `queued` in its queue. Returns its items afterwards.
 async fn prepare(confirmed: Sequence, queued: &[Sequence]) -> Result<u64, BackupRefused> {
     let queue = Queue::default();
     let (control, counter, _) = start_counter(0, true, queue.clone());
