@@ -347,7 +347,7 @@ mod tests {
             "these counters miss: c1. They",
             "Not lost yet: batch 6 of epoch",
             "its coordinator is there",
-            "did not answer and may still have the missing batches: c3",
+            "or still read their queues, and may have the missing batches: c3",
         ] {
             assert!(text.contains(shown), "{shown} in {text}");
         }
