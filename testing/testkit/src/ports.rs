@@ -5,6 +5,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::TcpStream;
+use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
 /// All ports lie below those that the system uses for outgoing connections, so that a restarted
@@ -14,7 +15,7 @@ const BLOCKS: u16 = 240;
 const PORTS_PER_BLOCK: u16 = 50;
 
 /// The ports that this process has reserved and not given away yet.
-static RESERVED: Mutex<std::ops::Range<u16>> = Mutex::new(0..0);
+static RESERVED: Mutex<Range<u16>> = Mutex::new(0..0);
 
 /// A port that nothing listens to and that no other process gets from this function before this
 /// process ends.
@@ -28,12 +29,17 @@ pub fn free_port() -> u16 {
             *reserved = reserve_block();
             continue;
         };
-        // Programs of others may use it. A connection shows it, and a listener would not do: a
-        // child that is started in the meantime would keep the listener until its exec.
-        if TcpStream::connect(("127.0.0.1", port)).is_err() {
+        // Programs of others may use it.
+        if !has_listener(port) {
             return port;
         }
     }
+}
+
+/// A connection shows it, and a listener would not do: a child that is started in the meantime
+/// would keep the listener until its exec.
+fn has_listener(port: u16) -> bool {
+    TcpStream::connect(("127.0.0.1", port)).is_ok()
 }
 
 /// Claims a block of ports by the name of an abstract socket. The kernel frees the name when this
@@ -52,17 +58,21 @@ fn claim(first: u16) -> std::io::Result<std::net::UdpSocket> {
     std::net::UdpSocket::bind(("127.0.0.1", first))
 }
 
-fn reserve_block() -> std::ops::Range<u16> {
+fn reserve_block() -> Range<u16> {
     let start = (RandomState::new().hash_one(0) % u64::from(BLOCKS)) as u16;
-    for number in 0..BLOCKS {
-        let first = FIRST + (start + number) % BLOCKS * PORTS_PER_BLOCK;
-        if let Ok(reservation) = claim(first) {
-            // Held until the process ends.
-            std::mem::forget(reservation);
-            return first..first + PORTS_PER_BLOCK;
-        }
-    }
-    panic!("other processes have reserved all ports from {FIRST} on");
+    let firsts = (0..BLOCKS).map(|number| FIRST + (start + number) % BLOCKS * PORTS_PER_BLOCK);
+    let mut blocks = firsts.map(|first| first..first + PORTS_PER_BLOCK);
+    let block = blocks.find(|block| try_reserve(block.clone()));
+    block.unwrap_or_else(|| panic!("other processes have reserved all ports from {FIRST} on"))
+}
+
+/// Reserves a block until this process ends, unless one of its ports has a listener. The children
+/// of its last owner outlive that owner by a moment, and may take a port again that is free now:
+/// RabbitMQ restarts its port mapper.
+fn try_reserve(mut block: Range<u16>) -> bool {
+    let reservation = claim(block.start).ok();
+    let reservation = reservation.filter(|_| !block.any(has_listener));
+    reservation.map(std::mem::forget).is_some()
 }
 
 #[cfg(test)]
@@ -75,5 +85,14 @@ mod tests {
         first.sort_unstable();
         first.dedup();
         assert_eq!(first.len(), 20);
+    }
+
+    #[test]
+    fn a_block_with_a_listener_is_not_reserved() {
+        // Nobody claims a block by a port in the middle of another one.
+        let own = reserve_block();
+        let _listener = std::net::TcpListener::bind(("127.0.0.1", own.start + 9)).expect("free");
+        assert!(!try_reserve(own.start + 1..own.end));
+        assert!(try_reserve(own.start + 10..own.end));
     }
 }

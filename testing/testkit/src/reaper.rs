@@ -20,16 +20,18 @@ use crate::wait::until_blocking_every;
 const STOP_POLL: Duration = Duration::from_micros(200);
 
 /// Reads until its input ends, which the kernel ensures at any end of this process. Then it kills
-/// the process groups that still run, unmounts file systems, and removes directories, in this
-/// order.
+/// the process groups that still run, waits for their end, unmounts file systems, and removes
+/// directories, in this order. The wait for one group, which a zombie prolongs, delays no kill.
 const SCRIPT: &str = r#"
 trap '' INT TERM HUP
 awk '$1 == "ended" { delete left["group " $2]; next }
-    { left[$0] } END { for (line in left) print line }' | sort |
+    { left[$0] }
+    END { for (line in left) { print line; if (sub(/^group/, "killed", line)) print line } }' |
+sort |
 while read -r verb what; do
     case $verb in
-    group)
-        kill -s KILL -- "-$what"
+    group) kill -s KILL -- "-$what" ;;
+    killed)
         while kill -s 0 -- "-$what" && [ "${tries:=0}" -lt 50 ]; do
             sleep 0.1
             tries=$((tries + 1))
