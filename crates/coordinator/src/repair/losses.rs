@@ -107,7 +107,7 @@ pub(crate) struct PlanInput<'a> {
 /// everything that must precede what is known, except what some counter holds. The last batch of an
 /// epoch is not lost while `may_come` returns a reason. A counter cannot be declared complete yet
 /// if `not_publishing_to` returns a coordinator that does not publish to its queue, or if it
-/// lacks what another counter holds.
+/// lacks what another counter holds. Nothing can be accepted while a counter works off a backlog.
 pub(crate) fn plan(
     known: &PlanInput<'_>,
     may_come: impl Fn(BatchId) -> Option<String>,
@@ -147,7 +147,36 @@ pub(crate) fn plan(
         }
     }
     plan.incomplete.sort_unstable();
+    let mut lagging = reports.iter().filter(|report| has_backlog(report, first));
+    if let Some(report) = lagging.find(|report| not_publishing_to(&report.name).is_none()) {
+        postpone(&mut plan, &report.name);
+    }
     Planned { plan, held, lasts }
+}
+
+/// Whether a counter has applied batches since its `first` report, but not yet the barrier. A
+/// counter that has halted or has no broker applies nothing, and so postpones no plan.
+fn has_backlog(report: &CounterReport, first: &[CounterReport]) -> bool {
+    let before = first.iter().find(|before| before.name == report.name);
+    !report.barriers && before.is_some_and(|before| report.holds.minus(&before.holds).count() > 0)
+}
+
+/// Leaves nothing in `plan` to accept, because the queue of the counter `lagging` may have it. A
+/// counter that has accepted the loss of a batch would never fetch that batch.
+fn postpone(plan: &mut LossPlan, lagging: &str) {
+    let why = format!(
+        "counter {lagging} is still reading its queue, which may have what is missing; make a new \
+         plan when `headcount status` shows no backlog"
+    );
+    let not_lost = plan.missing.drain(..).map(|loss| NotLost {
+        partition: loss.partition,
+        epoch: loss.epoch,
+        sequence: loss.last,
+        why: why.clone(),
+    });
+    plan.not_lost.extend(not_lost);
+    let names = std::mem::take(&mut plan.loss_ids).into_keys();
+    plan.not_yet.extend(names.map(|name| (name, why.clone())));
 }
 
 /// Finds the batches that are not `held`, although they are `required` or have a known successor.
@@ -565,6 +594,39 @@ mod tests {
         }
         let b = CounterName::new("b").expect("a name");
         assert!(!planned.completes(&b, LossId(4)));
+    }
+
+    #[test]
+    fn nothing_is_lost_while_a_counter_works_off_its_queue() {
+        let lagging = |holds| CounterReport {
+            barriers: false,
+            ..report("a", of(&[(1, holds)]))
+        };
+        let purged = CounterReport {
+            complete: false,
+            loss: Some(LossId(4)),
+            ..report("b", of(&[(1, &[1, 2, 9])]))
+        };
+        let planned = |before, not_publishing: Option<&str>| {
+            let known = PlanInput {
+                names: &names(),
+                required: &Requirement::default(),
+                first: &[lagging(before), purged.clone()],
+                reports: &[lagging(&[1, 2]), purged.clone()],
+            };
+            let to_a = |name: &str| not_publishing.filter(|_| name == "a").map(str::to_owned);
+            plan(&known, |_| None, to_a)
+        };
+        let b = CounterName::new("b").expect("a name");
+        let working = planned(&[1], None);
+        assert!(!working.includes(&lost(1, 3, 8)) && !working.completes(&b, LossId(4)));
+        let why = &working.plan.not_lost[0].why;
+        assert!(why.contains("counter a is still reading"), "{why}");
+        assert_eq!(&working.plan.not_yet["b"], why);
+        // A halted counter, and one that only copies from its peers, would never reach a barrier.
+        for stuck in [planned(&[1, 2], None), planned(&[1], Some("k2"))] {
+            assert!(stuck.includes(&lost(1, 3, 8)) && stuck.completes(&b, LossId(4)));
+        }
     }
 
     /// The late counter may just have been started, so what it holds may have been in its queue all
