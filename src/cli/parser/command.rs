@@ -120,9 +120,9 @@ Put -- before a tenant or id that may begin with a hyphen:
     /// write and read scopes.
     ///
     /// The exit status is 0 if the reading is admitted, and 3 if a limit refuses it. Status 4 means
-    /// that the reading may count, as after a lost response: unless a repeat is admitted, void the
-    /// id with `headcount void --readings --unchecked`. After an error with status 1 or 2, nothing
-    /// was stored.
+    /// that the reading may count, as after a lost response: unless a repeat is admitted, cancel
+    /// the spend by loading its id and time with zeros, at revision 1. After an error with status 1
+    /// or 2, nothing was stored.
     #[command(after_help = "\
 Spend 800 of May's 1,000 tokens:
   headcount spend acme req-1 tokens=800 --time 2025-05-14T09:00:00Z \\
@@ -210,7 +210,8 @@ The newest readings:
   headcount readings acme --order desc | head
 
 Copy all readings to another service:
-  headcount readings --format ndjson | headcount load --readings --url other:3000")]
+  headcount readings --format ndjson |
+    headcount load --readings --distinct-tenants --url other:3000")]
     #[command(mut_arg(RetryArgs::ID, of_long_command))]
     Readings(ReadingsArgs),
     /// Close a billing period, and write its totals to a folder; safe to run again.

@@ -20,8 +20,8 @@ const EXIT_REFUSED: u8 = 3;
 const EXIT_IN_DOUBT: u8 = 4;
 
 const IN_DOUBT: &str = "the outcome of an attempt is unknown, so the reading may count: unless a \
-    repeat of this command is admitted, void the id with \
-    `headcount void --readings --unchecked TENANT ID`, which cannot be undone";
+    repeat of this command is admitted, cancel the spend: give `headcount load --readings` its id \
+    and time with zeros, at revision 1";
 
 /// Sends one spend, and prints the decision or the error. Returns the exit status.
 pub(crate) async fn spend(args: &SpendArgs, format: ErrorFormat) -> u8 {

@@ -126,7 +126,7 @@ fn only_an_admission_clears_an_unknown_outcome() {
         let fake = server(move |_, before| script[before].clone());
         let ran = at(&fake.url, SPEND);
         assert_eq!(ran.status.code(), Some(status), "{answers:?}");
-        assert_eq!(ran.stderr.contains("void --readings"), status == 4);
+        assert_eq!(ran.stderr.contains("cancel the spend"), status == 4);
         let requests = fake.requests.lock();
         assert_eq!(*requests, vec![requests[0].clone(); answers.len()]);
     }
