@@ -62,6 +62,12 @@ pub(crate) fn is_among<'n>(
 }
 
 impl ColumnMap {
+    /// The columns that are read for `role`.
+    pub(crate) fn cells_of(&self, role: Role) -> impl Iterator<Item = usize> {
+        let cells = self.cells.iter().zip(&self.roles);
+        cells.filter_map(move |(&at, &of)| (of == role).then_some(at))
+    }
+
     /// Locates the wanted columns with `find`, or returns the name that it does not find.
     pub(crate) fn by<'a>(
         find: impl Fn(&str) -> Found,

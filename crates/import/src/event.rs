@@ -267,8 +267,8 @@ pub enum Problem {
     Contradiction(String),
     /// The row has totals, and is not the last: its quoted label or amount.
     #[error(
-        "{0} marks a row of subtotals, whose amounts would count twice; remove such rows. An \
-         ordinary row needs a time, and --literal with its label if it has one"
+        "{0} marks a row of subtotals or totals, whose amounts would count twice; remove such \
+         rows. An ordinary row needs a time, and --literal with its label if it has one"
     )]
     Subtotals(String),
 }

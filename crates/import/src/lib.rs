@@ -25,6 +25,7 @@ mod folder;
 mod hint;
 mod joined;
 mod json;
+mod label;
 mod names;
 mod narrow;
 mod options;

@@ -5,6 +5,7 @@
 use headcount_model::shell_flag;
 
 use crate::amount::is_rounded;
+use crate::label::Label;
 use crate::options::Role;
 use crate::quote::shown;
 use crate::warning::after_digits;
@@ -25,8 +26,6 @@ const NULLS: [&str; 13] = [
     "-",
     "#N/A",
 ];
-/// No real id is one of these, whereas a tenant may well be.
-const TOTALS: [&str; 4] = ["Total", "Totals", "Subtotal", "Grand total"];
 
 /// Why a value can't be trusted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,10 +55,16 @@ impl Suspect {
             let error = value.starts_with("Err:5").then_some(Self::ErrorCell);
             return error.or(has_exponent(value).then_some(Self::Exponent));
         }
-        let is = |word: &&str| word.eq_ignore_ascii_case(value);
         (Self::is_null(value).then_some(Self::Null))
             .or(is_error_cell(value).then_some(Self::ErrorCell))
-            .or(TOTALS.iter().any(is).then_some(Self::Total))
+    }
+
+    /// [`Self::Total`] for `Summe` or `Total users: 3`. No real id is like that, whereas a tenant
+    /// may well be.
+    #[inline]
+    pub(crate) fn of_id(value: &str) -> Option<Self> {
+        let label = Label::of(value.as_bytes())?;
+        (label == Label::Whole || value.contains(": ")).then_some(Self::Total)
     }
 
     #[inline]
@@ -72,7 +77,6 @@ impl Suspect {
     /// `1.5e-3` is an ordinary setting.
     pub(crate) fn is_refused_as(self, role: Role, value: &str) -> bool {
         match (self, role) {
-            (Self::Total, _) => role == Role::Id,
             (Self::Null, Role::Dimension) => false,
             (Self::Exponent, Role::Dimension) => is_rounded(value),
             _ => true,

@@ -29,13 +29,17 @@ pub(super) struct Tenants {
 }
 
 /// Writes `name` without what people and programs vary: letter case, Unicode form, spaces and
-/// invisible characters around it, and a final period.
+/// invisible characters around it, a final period, and what exports add to `42`: `="42"`, `42.0`.
 fn fold(name: &str, folded: &mut String) {
     let is_blank = |letter: char| {
         letter.is_whitespace() || matches!(letter, '\u{200b}'..='\u{200f}' | '\u{feff}')
     };
     let name = name.trim_matches(is_blank);
-    let name = name.strip_suffix('.').unwrap_or(name);
+    let is_number = |digits: &&str| digits.bytes().all(|byte| byte.is_ascii_digit());
+    let name = (name.strip_suffix('.'))
+        .or_else(|| name.strip_suffix(".0").filter(is_number))
+        .or_else(|| name.strip_circumfix("=\"", '"'))
+        .unwrap_or(name);
     folded.clear();
     if name.is_ascii() {
         folded.push_str(name);
@@ -59,7 +63,7 @@ fn clash((name, place): (&str, RowPlace), (other, other_place): (&str, RowPlace)
     });
     let words = [
         format!("the tenant {name} differs from {other}"),
-        " only in letter case, Unicode form, outer spaces or a final period. If they are one \
+        " only in letter case, Unicode form, outer spaces or punctuation. If they are one \
          customer, spell them alike; if not, add --distinct-tenants"
             .to_owned(),
     ];
@@ -174,6 +178,9 @@ mod tests {
             ("acme", "ａｃｍｅ", true),
             ("café", "cafe\u{301}", true),
             ("straße", "STRASSE", true),
+            ("1001", "1001.0", true),
+            ("0042", "=\"0042\"", true),
+            ("v1", "v1.0", false),
             ("café", "cafe", false),
             ("acme", "acme2", false),
             ("a.b", "ab", false),

@@ -16,8 +16,7 @@ use headcount_model::{CheckedTenant, check_item_id};
 
 pub(crate) use self::other_cells::{amount_of, is_own_export};
 pub(crate) use self::reading::NO_DIMENSION;
-use self::totals::Totals;
-pub(crate) use self::totals::is_label;
+use self::totals::{Keys, Totals};
 use crate::names::{is_named, parts};
 use crate::options::Role;
 use crate::path_columns::PathColumns;
@@ -260,13 +259,13 @@ impl<'a> Rows<'a> {
             let keys = [Some(id), tenant, time].into_iter().flatten();
             let cells = keys.chain(more.iter().map(|value| -> &Value<'_> { value.borrow() }));
             self.find_label(cells.filter_map(Value::filled));
-            // Without a label, a row with an id and a tenant of its own has only lost its time.
-            let is_own = has_names && tenant.is_some() && !self.options.has_id_from_row();
-            if self.takes_totals(
-                line,
-                lacks_time && (self.context.label.is_some() || !is_own),
-                &amounts.values,
-            )? {
+            let names = id_text.as_deref().ok().zip(name.as_deref().ok());
+            let keys = Keys {
+                lacks_time,
+                has_names,
+                is_own: names.is_some_and(|(id, tenant)| self.is_own(id, tenant)),
+            };
+            if self.takes_totals(line, keys, &amounts.values)? {
                 return Ok(());
             }
         }
@@ -290,6 +289,15 @@ impl<'a> Rows<'a> {
             Some(options) => self.reading(line, [id_text, name], ms, options, amounts, more),
             None => self.valid(line, id_text, name, ms.map(|ms| ms / 1_000)),
         }
+    }
+
+    /// See [`Keys::is_own`]. Beside `--tenant`, an id without a digit may be a label in any language.
+    fn is_own(&self, id: &str, tenant: &str) -> bool {
+        let (label, has_tenant) = (self.context.label.as_deref(), self.options.tenant.is_none());
+        let has_id =
+            !self.options.has_id_from_row() && !label.is_some_and(|text| id.contains(text));
+        let has_digit = || id.bytes().any(|byte| byte.is_ascii_digit());
+        has_id && (has_tenant || has_digit()) || has_tenant && label == Some(tenant)
     }
 
     /// Sends a validated item to the sink.

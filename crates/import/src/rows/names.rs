@@ -45,7 +45,8 @@ impl Rows<'_> {
     /// Fails if `text` can't be trusted in this role.
     #[inline]
     pub(crate) fn refuse_suspect(&self, role: Role, text: &str) -> Result<(), Problem> {
-        let suspect = match Suspect::of(text) {
+        let as_id = || (role == Role::Id).then(|| Suspect::of_id(text))?;
+        let suspect = match Suspect::of(text).or_else(as_id) {
             _ if self.is_garbled(text) => Suspect::Garbled,
             Some(suspect) if suspect.is_refused_as(role, text) && !self.options.as_posted() => {
                 suspect

@@ -9,6 +9,7 @@ use headcount_calendar::parse_time_us;
 use headcount_model::{Decimal, REVISION_MAX, check_dimension};
 
 use super::Rows;
+use crate::label::is_label;
 use crate::options::Role;
 use crate::quote::shown;
 use crate::survey::Misread;
@@ -70,7 +71,9 @@ impl Rows<'_> {
                 Err(problem) => return self.invalid(line, &problem),
             }
         }
-        if let Some(label) = self.context.label.take() {
+        if let Some(label) = self.context.label.take()
+            && is_label(label.as_bytes())
+        {
             self.warn(line, Warning::Label, label.as_bytes())?;
         }
         for (text, named) in dimensions.iter().zip(&options.dimensions) {

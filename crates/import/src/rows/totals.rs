@@ -1,36 +1,16 @@
 //! Recognises rows of totals, which repeat the amounts of other rows.
 //!
-//! Invariant: a row has totals only if it meets two of three tests: it has a label such as `Total`,
-//! it lacks a time, or an amount is the sum of the rows above. One alone is common by chance.
+//! Invariant: a row is left out only if it meets two of three tests: it has a label such as
+//! `Total`, it lacks a time, or an amount is the sum of the rows above. A row that may be either
+//! usage or totals is invalid.
 
 use headcount_model::{DECIMALS, Decimal};
 
 use super::Rows;
+use crate::label::Label;
 use crate::quote::shown;
 use crate::{Event, Problem, ReadError, Warning};
 
-/// The labels of such rows in spreadsheets, matched case-insensitively.
-const LABELS: [&str; 17] = [
-    "totale",
-    "totaal",
-    "итого",
-    "合計",
-    "合计",
-    "总计",
-    "total",
-    "totals",
-    "subtotal",
-    "sub-total",
-    "sous-total",
-    "gesamtsumme",
-    "summe",
-    "zwischensumme",
-    "gesamt",
-    "ergebnis",
-    "gesamtergebnis",
-];
-/// Every label in ASCII contains one of these, in some case.
-const STEMS: [[u8; 3]; 4] = [*b"tot", *b"sum", *b"sam", *b"ebn"];
 /// Two equal amounts are too common to prove that the second is a sum.
 const SUMMANDS_MIN: u64 = 2;
 /// The most rows of totals that may end a table, as `Subtotal` and `Total` end an invoice.
@@ -38,54 +18,41 @@ const LAST_ROWS_MAX: usize = 10;
 /// The relative difference that a total may have, because exports round each row.
 const TOLERANCE: f64 = 0.001;
 
-/// Whether a cell looks like the label of a row of totals.
-#[inline]
-pub(crate) fn is_label(cell: &[u8]) -> bool {
-    // A label ends with a word, or has a space after its first word. Most cells are ids, numbers
-    // and times, for which this test is enough.
-    let ends_with_word = cell
-        .last()
-        .is_some_and(|last| !last.is_ascii_digit() && *last != b'Z');
-    (ends_with_word || cell.first().is_some_and(u8::is_ascii_alphabetic) && cell.contains(&b' '))
-        && has_stem(cell)
-        && has_label_words(cell)
+/// What a row has beside its label and amounts.
+#[derive(Clone, Copy)]
+pub(super) struct Keys {
+    pub lacks_time: bool,
+    /// Whether its id and tenant are valid.
+    pub has_names: bool,
+    /// Whether its id or tenant is like those of other rows. Exports give totals none.
+    pub is_own: bool,
 }
 
-/// Rules out nearly all names and descriptions, much faster than splitting them into words.
-fn has_stem(cell: &[u8]) -> bool {
-    let mut last_three = 0_u32;
-    let ends_stem = |byte: &u8| {
-        last_three = last_three >> 8 | u32::from(byte | b' ') << 16;
-        let is_it = |&[a, b, c]: &[u8; 3]| u32::from_le_bytes([a, b, c, 0]) == last_three;
-        STEMS.iter().any(is_it)
-    };
-    cell.iter().any(ends_stem) || !cell.is_ascii()
+/// What becomes of a row.
+#[derive(Clone, Copy, PartialEq)]
+enum Verdict {
+    Ordinary,
+    /// Invalid.
+    Doubtful,
+    /// Left out if it ends the table, and otherwise invalid.
+    Totals,
 }
 
-fn has_label_words(cell: &[u8]) -> bool {
-    let text = str::from_utf8(cell)
-        .unwrap_or_default()
-        .trim()
-        .trim_end_matches(':');
-    let is_one = |word: &str| LABELS.iter().any(|label| label.eq_ignore_ascii_case(word));
-    let (first, rest) = text.split_once(' ').unwrap_or((text, ""));
-    let last = rest
-        .rsplit(' ')
-        .next()
-        .filter(|last| !last.is_empty())
-        .unwrap_or(first);
-    // Many real names begin with `Total`, but few continue in these ways.
-    let rest = rest.trim_matches([' ', '(', ')']);
-    let is_currency = rest.len() == 3 && rest.bytes().all(|byte| byte.is_ascii_uppercase());
-    let is_qualified = is_currency
-        || rest.starts_with("for ")
-        || ["général", "general", "geral", "generale"].contains(&rest);
-    let is_introduced = ["subtotal", "summe"]
-        .iter()
-        .any(|word| first.eq_ignore_ascii_case(word));
-    // As in AWS's `InvoiceTotal`.
-    let is_ended = is_one(last) || last.ends_with("Total") || text == "Sum";
-    is_ended || is_introduced || is_one(first) && is_qualified
+/// `summands` is the number of rows above whose sum the row has.
+fn judge(label: Option<Label>, keys: Keys, summands: u64) -> Verdict {
+    let is_sum = summands >= SUMMANDS_MIN;
+    match (label, keys.lacks_time) {
+        (None, true) if is_sum && !keys.is_own => Verdict::Totals,
+        (Some(Label::Whole), true) => Verdict::Totals,
+        (Some(_), true) if summands > 0 || !keys.has_names => Verdict::Totals,
+        (Some(Label::Whole), false) if is_sum => Verdict::Totals,
+        (Some(Label::Ending), false) if is_sum && !keys.is_own => Verdict::Totals,
+        (Some(_), false) if is_sum => Verdict::Doubtful,
+        (Some(Label::Ending | Label::Whole), false) if summands > 0 => Verdict::Doubtful,
+        // A total may include taxes or the rows of other files, or precede its rows.
+        (Some(Label::Whole), false) if keys.has_names && !keys.is_own => Verdict::Doubtful,
+        _ => Verdict::Ordinary,
+    }
 }
 
 /// The sum of some amounts, and how many of them are not 0.
@@ -97,12 +64,13 @@ impl Sum {
         *self = Self(self.0 + amount, self.1 + u64::from(amount != Decimal::ZERO));
     }
 
-    fn is(self, amount: Decimal, summands_min: u64) -> bool {
+    /// The number of summands if this sum is `amount`, and otherwise 0.
+    fn summands_of(self, amount: Decimal) -> u64 {
         let [sum, amount] = [self.0, amount].map(|amount| {
             let (whole, fraction) = amount.parts();
             whole as f64 + fraction as f64 / 10_f64.powi(DECIMALS as i32)
         });
-        self.1 >= summands_min && (sum - amount).abs() < TOLERANCE * sum.abs()
+        self.1 * u64::from((sum - amount).abs() < TOLERANCE * sum.abs())
     }
 }
 
@@ -113,6 +81,10 @@ pub(super) struct Totals {
     sums: Vec<[Sum; 2]>,
     /// The latest label in a row that counted. It is a name, such as a tenant's.
     name: Option<String>,
+    /// Whether a row has counted.
+    has_rows: bool,
+    /// The line of a doubtful first row. Its label is a name only if all rows have it.
+    doubtful_first: Option<u64>,
     /// The line and the label or amount of each row of totals that no other row follows yet.
     pending: Vec<(u64, String)>,
 }
@@ -125,54 +97,89 @@ impl Totals {
         }
     }
 
-    /// The first of `amounts` that is the sum of at least so many rows above.
-    fn sum_among(&self, amounts: &[Option<Decimal>], summands_min: u64) -> Option<Decimal> {
-        self.sums.iter().zip(amounts).find_map(|(sums, amount)| {
-            amount.filter(|amount| sums.iter().any(|sum| sum.is(*amount, summands_min)))
-        })
+    /// For each of `amounts` that is not 0, the number of rows above whose sum it is.
+    fn summands(&self, amounts: &[Option<Decimal>]) -> impl Iterator<Item = u64> {
+        self.sums
+            .iter()
+            .zip(amounts)
+            .filter_map(|([all, group], amount)| {
+                let amount = amount.filter(|amount| *amount != Decimal::ZERO)?;
+                Some(all.summands_of(amount).max(group.summands_of(amount)))
+            })
+    }
+
+    /// Adds an ordinary row. Fails if the row shows that the first row has totals.
+    fn add(&mut self, label: Option<&str>, amounts: &[Option<Decimal>]) -> Result<(), ReadError> {
+        if let (Some(line), Some(name)) = (self.doubtful_first, &self.name)
+            && label != Some(name)
+        {
+            return Err(ReadError::Line(
+                line,
+                Problem::Subtotals(shown(name)).to_string(),
+            ));
+        }
+        for (sums, amount) in self.sums.iter_mut().zip(amounts) {
+            (sums.iter_mut()).for_each(|sum| sum.add(amount.unwrap_or_default()));
+        }
+        self.has_rows = true;
+        // A total of 0 matches no sum, which does not make its label a name.
+        let has_usage = || {
+            amounts
+                .iter()
+                .flatten()
+                .any(|amount| *amount != Decimal::ZERO)
+        };
+        if label.is_some() && (self.doubtful_first.is_some() || has_usage()) {
+            self.name = label.map(str::to_owned);
+        }
+        Ok(())
     }
 }
 
 impl Rows<'_> {
-    /// Notes the label among the cells of the next row, if it has one.
-    pub(crate) fn find_label<'c>(&mut self, mut cells: impl Iterator<Item = &'c [u8]>) {
-        let label = cells.find(|cell| is_label(cell) && !self.options.is_literal(cell));
-        if let Some(label) = label {
-            self.context.label = Some(String::from_utf8_lossy(label).into_owned());
+    /// Notes the clearest label among the cells of the next row, if it has one.
+    pub(crate) fn find_label<'c>(&mut self, cells: impl Iterator<Item = &'c [u8]>) {
+        let name = self.totals.name.as_deref().map(str::as_bytes);
+        let rank = |cell: &[u8]| Some((Label::of(cell)?, Some(cell) != name));
+        let mut best = (self.context.label.as_ref()).and_then(|label| rank(label.as_bytes()));
+        for cell in cells {
+            let rank = rank(cell);
+            if rank > best && !self.options.is_literal(cell) {
+                best = rank;
+                self.context.label = Some(String::from_utf8_lossy(cell).into_owned());
+            }
         }
     }
 
-    /// Returns whether a row has totals, and otherwise adds its amounts to the sums.
+    /// Returns whether a row has or may have totals, and otherwise adds its amounts to the sums.
     pub(super) fn takes_totals(
         &mut self,
         line: u64,
-        lacks_time: bool,
+        keys: Keys,
         amounts: &[Option<Decimal>],
     ) -> Result<bool, ReadError> {
-        let (totals, label) = (&mut self.totals, self.context.label.as_ref());
-        let label = label.filter(|label| lacks_time || totals.name.as_ref() != Some(label));
-        let sum = || totals.sum_among(amounts, SUMMANDS_MIN);
-        let (evidence, is_sure) = match (label, lacks_time) {
-            (Some(label), true) => (Some(label.clone()), true),
-            (Some(label), false) => (
-                totals.sum_among(amounts, 1).map(|_| label.clone()),
-                sum().is_some(),
-            ),
-            (None, true) => (sum().map(|amount| amount.to_string()), true),
-            (None, false) => (None, false),
+        let (totals, text) = (&mut self.totals, self.context.label.as_deref());
+        let label = text.filter(|text| keys.lacks_time || totals.name.as_deref() != Some(text));
+        let label = label.and_then(|text| Label::of(text.as_bytes()));
+        // Beside a label, some columns may have averages. Without one, all must have sums.
+        let summands = match (label, keys.lacks_time) {
+            (Some(_), _) => totals.summands(amounts).max(),
+            (None, true) => totals.summands(amounts).min(),
+            (None, false) => None,
         };
-        let Some(evidence) = evidence else {
-            for (sums, amount) in totals.sums.iter_mut().zip(amounts) {
-                (sums.iter_mut()).for_each(|sum| sum.add(amount.unwrap_or_default()));
-            }
-            if label.is_some() {
-                totals.name = label.cloned();
-            }
-            return Ok(false);
-        };
+        let verdict = judge(label, keys, summands.unwrap_or(0));
+        let is_first = verdict == Verdict::Doubtful && !totals.has_rows;
+        if is_first {
+            totals.doubtful_first = Some(line);
+        }
+        if verdict == Verdict::Ordinary || is_first {
+            return totals.add(text, amounts).map(|()| false);
+        }
         (totals.sums.iter_mut()).for_each(|[_, group]| *group = Sum::default());
-        totals.pending.push((line, evidence));
-        if !is_sure || totals.pending.len() > LAST_ROWS_MAX {
+        let amount = || amounts.iter().flatten().next().map(Decimal::to_string);
+        let evidence = text.map(str::to_owned).or_else(amount);
+        totals.pending.push((line, evidence.unwrap_or_default()));
+        if verdict == Verdict::Doubtful || totals.pending.len() > LAST_ROWS_MAX {
             self.refuse_subtotals()?;
         }
         Ok(true)
@@ -195,19 +202,5 @@ impl Rows<'_> {
             self.warn(line, Warning::Totals, text.as_bytes())?;
             self.tell(Event::Null)
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_label_has_a_stem() {
-        for label in LABELS.into_iter().chain(["Sum"]) {
-            assert!(has_stem(label.as_bytes()), "{label}");
-            assert!(has_stem(label.to_uppercase().as_bytes()), "{label}");
-        }
-        assert!(!has_stem(b"United Kingdom"));
     }
 }

@@ -11,10 +11,11 @@ use super::csv::{self, Dialect, Extent, Fault};
 use super::detect::{RowFormat, allowed, announced, line_end};
 use super::directives;
 use super::header::{Header, has_columns};
-use super::{Record, without_marks};
+use super::{Record, is_like_time, without_marks};
 use crate::buffer::{Buffer, line_ends};
+use crate::label::is_label;
 use crate::options::Role;
-use crate::rows::{Rows, is_label};
+use crate::rows::Rows;
 use crate::value::Value;
 use crate::{Format, Problem, ROW_BYTES_MAX, ReadError, Warning};
 
@@ -240,7 +241,8 @@ impl RowFormat {
     }
 
     /// Whether a multi-line record is really several rows between a stray quote and, say, an inch
-    /// mark. If the record is also a valid row, that is undecidable and only causes a warning.
+    /// mark. A record that is also a valid row is taken for one, with a warning, unless each of its
+    /// lines has a time in the right place.
     fn has_stray_quote(
         &self,
         record: &Record,
@@ -254,7 +256,7 @@ impl RowFormat {
             .clone()
             .filter(|line| fields(line) >= self.header.width)
             .count();
-        if like_rows * 2 <= lines.count() {
+        if like_rows * 2 <= lines.clone().count() {
             return Ok(false);
         }
         let is_broken = |cell: &&[u8]| cell.iter().any(is_end);
@@ -265,8 +267,14 @@ impl RowFormat {
                 .cells
                 .iter()
                 .any(|&at| is_broken(&record.cell(at)));
+        let time_at = self.header.places.cells_of(Role::Time).next();
+        let has_time = |line: &[u8]| {
+            let mut cells = line.split(|byte| *byte == self.dialect.delimiter);
+            let time = time_at.and_then(|at| cells.nth(at));
+            fields(line) == self.header.width && time.is_some_and(is_like_time)
+        };
         // Two lines may well be one value, whose second half must not become an item.
-        if is_invalid && like_rows > 2 {
+        if is_invalid && like_rows > 2 || lines.clone().all(has_time) {
             return Ok(true);
         }
         let example = record.cells().find(is_broken).unwrap_or_default();

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 use headcount_model::BYTE_ORDER_MARK;
 
-use super::{Record, without_marks};
+use super::{Record, is_like_time, without_marks};
 use crate::columns::{ColumnMap, is_among};
 use crate::hint::find_columns;
 use crate::names::parts;
@@ -117,8 +117,10 @@ impl Header {
                 .last()
                 .is_some_and(|previous| previous.filled().count() > 1)
             && (has_numbers(record) || record.cell(first) != header.wanted[0].as_bytes());
-        let attached = if rows.names_nothing() { 0 } else { attached };
-        if attached > if may_be_value { 0 } else { ROW_LIKE_TITLES_MAX } {
+        let titles_max = if may_be_value { 0 } else { ROW_LIKE_TITLES_MAX };
+        let is_reading =
+            |earlier: &Record| is_row(&earlier) && header.has_time_and_amounts(earlier);
+        if !rows.names_nothing() && (attached > titles_max || above.iter().any(is_reading)) {
             let why = format!(
                 "this could be the header, but rows come before it. If it is, use --skip-lines {}, \
                  which leaves them out; if not, see {}",
@@ -142,6 +144,15 @@ impl Header {
         }
         rows.detected.header_line = Some(record.line);
         Ok(header)
+    }
+
+    /// Whether a record has a time and amounts in their columns, as a sorted file has above its
+    /// header, and no title has.
+    fn has_time_and_amounts(&self, record: &Record) -> bool {
+        let cells = |role| self.places.cells_of(role).map(|at| record.cell(at));
+        cells(Role::Amount).next().is_some()
+            && cells(Role::Amount).all(|cell| cell.last().is_some_and(u8::is_ascii_digit))
+            && cells(Role::Time).any(is_like_time)
     }
 
     /// The columns of a table without a header, whose first row is `first`.
@@ -291,10 +302,17 @@ impl Header {
                 |cell: &[u8]| cell.len() >= least && cell.iter().all(|byte| b"-+:".contains(byte));
             return record.filled().all(is_rule);
         }
-        let ends = [" row)", " rows)", " affected)"];
-        matches!(record.text[..], [b'(', b'0'..=b'9', ..])
-            && record.len() == 1
-            && ends.iter().any(|end| record.text.ends_with(end.as_bytes()))
+        let ends = [
+            " row)",
+            " rows)",
+            " affected)",
+            " row selected.",
+            " rows selected.",
+        ];
+        let text = record.cell(0);
+        matches!(text, [b'(', b'0'..=b'9', ..] | [b'0'..=b'9', .., b'.'])
+            && record.filled().count() == 1
+            && ends.iter().any(|end| text.ends_with(end.as_bytes()))
     }
 
     fn has_name_as_value(&self, record: &Record) -> bool {

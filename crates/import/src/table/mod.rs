@@ -78,3 +78,9 @@ impl Record {
         self.trimmed = false;
     }
 }
+
+/// Whether a cell has as many digits as a month and its year, and hardly any letters.
+fn is_like_time(cell: &[u8]) -> bool {
+    let count = |is: fn(&u8) -> bool| cell.iter().filter(|byte| is(byte)).count();
+    count(u8::is_ascii_digit) >= 6.max(count(u8::is_ascii_alphabetic))
+}

@@ -28,9 +28,24 @@ fn a_last_row_is_left_out_if_it_meets_two_of_three_tests() {
         (",,,42.5", "", LEFT_OUT),
         // One test alone.
         ("c,@,,42.5", "", &["c@t +0 42.5"]),
-        ("c,@,Total,43", "", &["4? Label", "c@t +0 43"]),
+        ("c3,@,Total,43", "", &["4? Label", "c3@t +0 43"]),
         ("c,,,43", "", &["4: time is empty"]),
-        ("c,@,Total Recall,42.5", "", &["c@t +0 42.5"]),
+        ("c,@,Total Recall,43", "", &["c@t +0 43"]),
+        // An id of its own outweighs anything but a whole label.
+        ("c3,,,42.5", "", &["4: time is empty"]),
+        ("c3,,Colgate Total,7", "", &["4: time is empty"]),
+        (
+            "c3,@,Colgate Total,42.5",
+            "",
+            &["4: \"Colgate Total\" marks…"],
+        ),
+        ("c,@,InvoiceTotal,42.5", "", LEFT_OUT),
+        (
+            "c,@,Total May 2025,42.5",
+            "",
+            &["4: \"Total May 2025\" marks…"],
+        ),
+        ("c,,Total May 2025,42.5", "", LEFT_OUT),
         ("c,@,Total,42.5", "literal=Total", &["c@t +0 42.5"]),
         (
             "Total,@,,43",
@@ -96,4 +111,85 @@ fn each_of_joined_tables_has_its_totals_and_a_name_is_no_label() {
         &["1@a", "3? Totals", "null"],
     );
     check_file("id,tenant\n1,a\n2,Total\n", "", &["1@a", "2@Total"]);
+}
+
+/// The start of the first refusal of `content`, or the number of its readings.
+fn outcome(content: &str, words: &str) -> Result<usize, String> {
+    let told = events_of_file(content, &format!("{WORDS} {words}"));
+    match told.iter().find(|event| event.contains(": ")) {
+        Some(refusal) => Err(refusal.split(" marks").next().unwrap().to_owned()),
+        None => Ok(told.iter().filter(|event| event.contains('@')).count()),
+    }
+}
+
+#[test]
+fn without_ids_a_total_is_refused_even_if_it_is_not_the_sum_of_the_rows_above() {
+    for (rows, refusal) in [
+        (",@,Total,3|,@,a,1|,@,b,2", "! line 2"),
+        (",@,Total,0|,@,a,0", "! line 2"),
+        (",@,Compute,1|,@,Storage,2|,@,Total,7|,@,Transfer,4", "4"),
+        (",@,a,1.33|,@,b,2.33|,@,c,3.33|,@,Total,7", "5"),
+        (",@,a,0|,@,b,0|,@,Total,0|,@,a,1|,@,b,2|,@,Total,3", "4"),
+        (",@,a,1|,@,b,2|id,at,k,n|,@,c,4|,@,Total,7", "6"),
+    ] {
+        let content = table(rows);
+        let refusal = format!("{refusal}: \"Total\"");
+        assert_eq!(outcome(&content, "row"), Err(refusal), "{rows}");
+        let readings = rows.matches('@').count();
+        assert_eq!(outcome(&content, "row literal=Total"), Ok(readings));
+    }
+}
+
+#[test]
+fn a_label_in_every_row_is_a_name_and_hides_no_other_label() {
+    let rows = "Total,@,a,1|Total,@,b,1|Total,@,c,2";
+    assert_eq!(outcome(&table(rows), "row"), Ok(3));
+    let summed = table(&format!("{rows}|Total,@,Grand Total,4"));
+    assert_eq!(outcome(&summed, "row"), Ok(3));
+    let tenants = "tenant,at,n\na,1746100800,1\nTotal,1746100800,5\n";
+    let told = events_of_file(tenants, "row time=at value=n");
+    assert!(told.last().unwrap().ends_with("@Total +0 5"), "{told:?}");
+}
+
+#[test]
+fn a_row_without_a_label_needs_the_sum_of_every_meter() {
+    let content = |last| format!("at,n,m\n1746100800,1,100\n1746100800,1,250\n,2,{last}\n");
+    assert_eq!(outcome(&content(350), "row value=m"), Ok(2));
+    let refusal = Err("4: time is empty".to_owned());
+    assert_eq!(outcome(&content(40), "row value=m"), refusal);
+}
+
+#[test]
+fn json_has_its_label_in_any_field() {
+    let row = |(id, k, n)| format!(r#"{{"id":{id},"at":1746100800,"k":"{k}","n":{n}}}"#) + "\n";
+    let rows = [(1, "a", 1), (2, "b", 2), (3, "Total", 3)].map(row);
+    assert_eq!(outcome(&rows.concat(), ""), Ok(2));
+}
+
+#[test]
+fn a_footer_is_no_id() {
+    let left_out = &["3? Totals", "null"][..];
+    for (footer, end) in [
+        ("Grand Total:,", left_out),
+        ("Summe,", left_out),
+        ("Total users: 1,", left_out),
+        ("(1 row),", &[]),
+        ("1 row selected.", &[]),
+        ("total-1,", &["total-1@t"]),
+    ] {
+        let told = [&["u1@t"], end].concat();
+        check_file(format!("id,name\nu1,a\n{footer}\n"), "for=t", &told);
+    }
+}
+
+#[test]
+fn readings_between_stray_quotes_or_above_the_header_are_not_lost() {
+    let ditto = table("a,@,x,1|b,@,\",2|c,@,\",4");
+    assert!(outcome(&ditto, "").is_err_and(|why| why.starts_with("3: the quote")));
+    assert_eq!(outcome(&ditto, "quotes=none"), Ok(3));
+    assert_eq!(outcome(&table("a,@,\"x, y|z, 1, 2\",1"), ""), Ok(1));
+    let sorted = "1,1746100800,x,1\n".to_owned() + &table("k,@,x,2");
+    assert!(outcome(&sorted, "").is_err_and(|why| why.contains("--skip-lines 1")));
+    let titled = "Account,acme,Page,1\n".to_owned() + &table("k,@,x,2");
+    assert_eq!(outcome(&titled, ""), Ok(1));
 }
