@@ -147,7 +147,7 @@ pub(crate) async fn accept_loss(args: &AcceptLossArgs) -> Result<bool, OperatorE
     };
     if request.missing.is_empty() && request.counters.is_empty() {
         let _ = print(&format!(
-            "There are no losses to accept.\n{}",
+            "There are no losses to accept now.\n{}",
             left_out(&plan)
         ));
         return Ok(false);
@@ -211,7 +211,8 @@ fn one_range(plan: &LossPlan, epoch: &str, range: &str) -> Result<LossRequest, S
             return Err(format!("{epoch} {sequence} is not lost yet: {why}"));
         }
         return Err(format!(
-            "{epoch} {range} is not lost: a reachable counter has it, or no counter knows of it"
+            "{epoch} {range} is not lost: a reachable counter has it or may still find it in its \
+             queue, or no counter knows of it"
         ));
     };
     Ok(LossRequest {

@@ -100,9 +100,6 @@ impl Fields {
         let (time, keys) = (rows.options.time_index(), rows.options.keys());
         if rows.options.has_id_from_row() {
             reading::hash(line, object, rows)?;
-        } else if rows.options.meters() > 0 && !rows.context.is_cloud_event {
-            let texts = (object.iter()).filter_map(|(_, json)| json.strip_circumfix('"', '"'));
-            rows.find_label(texts.map(str::as_bytes));
         }
         let mut values = [const { Value::Missing }; WANTED_MAX];
         for (at, value) in values.iter_mut().enumerate().take(keys) {
