@@ -3,7 +3,7 @@
 //! Invariant: only the cell's text decides. Whether its row has totals is for `rows::totals`.
 
 /// The words for a total, in lower case.
-const TOTALS: [&str; 21] = [
+const TOTALS: [&str; 25] = [
     "total",
     "totals",
     "totale",
@@ -22,6 +22,10 @@ const TOTALS: [&str; 21] = [
     "総計",
     "小計",
     "小计",
+    "grand_total",
+    "sub_total",
+    "sub-total",
+    "sous-total",
     "subtotal",
     "summe",
     "zwischensumme",
@@ -29,10 +33,9 @@ const TOTALS: [&str; 21] = [
 /// Those of [`TOTALS`] that the name of a group may follow.
 const HEADINGS: [&str; 3] = ["subtotal", "summe", "zwischensumme"];
 /// The words that may stand beside one of [`TOTALS`] in a whole label.
-const QUALIFIERS: [&str; 13] = [
+const QUALIFIERS: [&str; 12] = [
     "grand",
     "sub",
-    "sous",
     "general",
     "général",
     "generale",
@@ -75,7 +78,9 @@ impl Label {
     }
 
     fn of_words(text: &str) -> Option<Self> {
-        let words = text.split(|letter: char| !letter.is_alphanumeric());
+        // Names such as `requests_total` are one word, and a sentence's last word has its period.
+        let is_decoration = |letter: char| !letter.is_alphanumeric() && letter != '.';
+        let words = text.split(' ').map(|word| word.trim_matches(is_decoration));
         let words = words.filter(|word| !word.is_empty());
         let is = |word: &str, list: &[&str]| list.contains(&word.to_lowercase().as_str());
         let (first, last) = (words.clone().next()?, words.clone().next_back()?);
@@ -91,7 +96,7 @@ impl Label {
         let is_sum = || is(first, &["sum"]) || is(last, &["sum"]);
         if is_whole {
             Some(Self::Whole)
-        } else if is(last, &TOTALS) || last.ends_with("Total") {
+        } else if is(last, &TOTALS) || last.ends_with("Total") || matches!(text, "Sum" | "SUM") {
             Some(Self::Ending)
         } else {
             (head.is_some() || is_sum()).then_some(Self::Mention)
@@ -137,14 +142,18 @@ mod tests {
                 Some(Label::Whole),
             ),
             (
-                "acme Total|InvoiceTotal|May 2025 total",
+                "acme Total|InvoiceTotal|May 2025 total|SUM",
                 Some(Label::Ending),
             ),
             (
-                "Total Recall|Total May 2025|Total (3 items)|total_tokens|SUM|Lump sum",
+                "Total Recall|Total May 2025|Total (3 items)|sum|Lump sum",
                 Some(Label::Mention),
             ),
             ("TotalEnergies|total-17|Summer|a total of two|Köln|", None),
+            (
+                "total_cost|requests_total|http.requests.total|It is 42 in total.",
+                None,
+            ),
         ] {
             for cell in cells.split('|') {
                 assert_eq!(Label::of(cell.as_bytes()), label, "{cell}");

@@ -64,7 +64,10 @@ impl Suspect {
     #[inline]
     pub(crate) fn of_id(value: &str) -> Option<Self> {
         let label = Label::of(value.as_bytes())?;
-        (label == Label::Whole || value.contains(": ")).then_some(Self::Total)
+        let count = value
+            .rsplit_once(": ")
+            .and_then(|(_, end)| after_digits(end));
+        (label == Label::Whole || count == Some("")).then_some(Self::Total)
     }
 
     #[inline]

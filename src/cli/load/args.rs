@@ -94,8 +94,8 @@ pub(crate) struct LoadArgs {
     #[arg(long = "literal", value_name = "TEXT", help_heading = COLUMNS)]
     #[arg(allow_negative_numbers = true)]
     pub literals: Vec<String>,
-    /// Keep tenants apart that differ only in letter case, Unicode form, outer spaces or a final
-    /// period, instead of refusing their files.
+    /// Keep tenants apart that differ only in letter case, Unicode form, outer spaces, a final
+    /// period or a notation like 42.0, instead of refusing their files.
     #[arg(long, help_heading = COLUMNS)]
     pub distinct_tenants: bool,
     /// Column that holds the time, which makes the rows events for `headcount usage`. Accepts

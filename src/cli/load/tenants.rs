@@ -63,7 +63,7 @@ fn clash((name, place): (&str, RowPlace), (other, other_place): (&str, RowPlace)
     });
     let words = [
         format!("the tenant {name} differs from {other}"),
-        " only in letter case, Unicode form, outer spaces or punctuation. If they are one \
+        " only in letter case, Unicode form, outer spaces or notation. If they are one \
          customer, spell them alike; if not, add --distinct-tenants"
             .to_owned(),
     ];

@@ -361,7 +361,7 @@ impl<'a> Rows<'a> {
     }
 
     pub(crate) fn invalid(&mut self, line: u64, problem: &Problem) -> Result<(), ReadError> {
-        self.has_any = true;
+        (self.has_any, self.context.label) = (true, None);
         let element = self.context.element;
         self.tell(Event::Invalid {
             line,

@@ -44,11 +44,14 @@ fn judge(label: Option<Label>, keys: Keys, summands: u64) -> Verdict {
     match (label, keys.lacks_time) {
         (None, true) if is_sum && !keys.is_own => Verdict::Totals,
         (Some(Label::Whole), true) => Verdict::Totals,
-        (Some(_), true) if summands > 0 || !keys.has_names => Verdict::Totals,
+        (Some(_), true) if is_sum => Verdict::Totals,
+        (Some(Label::Ending), true) if !keys.has_names => Verdict::Totals,
+        (Some(Label::Ending), true) if summands > 0 && !keys.is_own => Verdict::Totals,
         (Some(Label::Whole), false) if is_sum => Verdict::Totals,
+        (Some(Label::Whole), false) if summands > 0 => Verdict::Doubtful,
         (Some(Label::Ending), false) if is_sum && !keys.is_own => Verdict::Totals,
-        (Some(_), false) if is_sum => Verdict::Doubtful,
-        (Some(Label::Ending | Label::Whole), false) if summands > 0 => Verdict::Doubtful,
+        (Some(Label::Ending), false) if is_sum || summands > 0 && !keys.is_own => Verdict::Doubtful,
+        (Some(Label::Mention), false) if is_sum && !keys.is_own => Verdict::Doubtful,
         // A total may include taxes or the rows of other files, or precede its rows.
         (Some(Label::Whole), false) if keys.has_names && !keys.is_own => Verdict::Doubtful,
         _ => Verdict::Ordinary,

@@ -183,7 +183,7 @@ impl RowFormat {
         if !self.fits(record) {
             // Totals often lack the empty fields of the other rows.
             if record.len() < width && rows.times.is_some() {
-                rows.find_label(record.filled().take(1));
+                rows.find_label(record.filled().take(1).filter(|cell| is_label(cell)));
             }
             return match rows.context.label {
                 Some(_) => rows.row(record.line, |_| Value::Unusable("is missing")),

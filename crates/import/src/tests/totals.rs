@@ -160,10 +160,25 @@ fn a_row_without_a_label_needs_the_sum_of_every_meter() {
 }
 
 #[test]
-fn json_has_its_label_in_any_field() {
-    let row = |(id, k, n)| format!(r#"{{"id":{id},"at":1746100800,"k":"{k}","n":{n}}}"#) + "\n";
-    let rows = [(1, "a", 1), (2, "b", 2), (3, "Total", 3)].map(row);
-    assert_eq!(outcome(&rows.concat(), ""), Ok(2));
+fn names_that_mention_a_total_stay_ordinary() {
+    for (rows, words, outcome_of_rows) in [
+        (
+            ",@,a,1|,@,b,1|,@,requests_total,2|,@,total_cost,7",
+            "row",
+            Ok(4),
+        ),
+        ("a1,@,a,1|a2,@,b,1|a3,@,Total Recall,2", "", Ok(3)),
+        ("a1,@,a,1|a2,@,Colgate Total,1", "", Ok(2)),
+        ("a1,@,a,5|a2,,Total Recall,5", "", Err("3: time is empty")),
+        (
+            ",@,a,1|,@,b,2|,,Lump sum,50",
+            "row",
+            Err("4: time is empty"),
+        ),
+    ] {
+        let expected = outcome_of_rows.map_err(str::to_owned);
+        assert_eq!(outcome(&table(rows), words), expected, "{rows}");
+    }
 }
 
 #[test]
@@ -172,7 +187,8 @@ fn a_footer_is_no_id() {
     for (footer, end) in [
         ("Grand Total:,", left_out),
         ("Summe,", left_out),
-        ("Total users: 1,", left_out),
+        ("Total users: 1,", &["3: id \"Total users: 1\" looks like…"]),
+        ("Total Recall: II,", &["Total Recall: II@t"]),
         ("(1 row),", &[]),
         ("1 row selected.", &[]),
         ("total-1,", &["total-1@t"]),
