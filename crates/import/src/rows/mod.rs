@@ -291,7 +291,7 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// See [`Keys::is_own`]. Beside `--tenant`, an id without a digit may be a label in any language.
+    /// See [`Keys::is_own`]. Beside `--tenant`, an id without a digit may be a foreign label.
     fn is_own(&self, id: &str, tenant: &str) -> bool {
         let (label, has_tenant) = (self.context.label.as_deref(), self.options.tenant.is_none());
         let has_id =
