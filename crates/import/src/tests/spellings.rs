@@ -320,6 +320,7 @@ proptest! {
     ) {
         let content = format!("id;at\na;{text}\n");
         let told = events(content.as_bytes(), &format!("for=t time=at {words}"));
-        prop_assert_eq!(told.len(), 1);
+        // A cell may also settle its column's format.
+        prop_assert_eq!(told.iter().filter(|event| !event.starts_with("2= ")).count(), 1);
     }
 }
