@@ -119,7 +119,13 @@ pub async fn check_survivors(cluster: &mut Cluster, ledger: &Ledger, unnamed: &[
             cluster.consumers(other, 0);
         }
         let who = format!("{name}, the only one that is left");
-        assert_eq!(difference(cluster, 0, "session", ledger, &who).await, None);
+        // An unnamed counter alone can't prove that it has every coordinator's posts.
+        let is_unnamed = unnamed.contains(&name.as_str());
+        let consistency = if is_unnamed { "eventual" } else { "session" };
+        assert_eq!(
+            difference(cluster, 0, consistency, ledger, &who).await,
+            None
+        );
         let before = Vec::from_iter(others.iter().map(|other| losses(cluster, other)));
         for other in &others {
             cluster.counter(other).process.restart();
@@ -148,6 +154,10 @@ async fn difference(
     who: &str,
 ) -> Option<Difference> {
     let options = format!("consistency={consistency}");
+    let mut ask = async |path: &str| match consistency {
+        "eventual" => cluster.get(coordinator, path).await.json,
+        _ => exact(cluster, coordinator, path).await,
+    };
     let tenants: Vec<_> = ledger
         .tenants()
         .map(|(name, attempted)| (name.to_owned(), attempted))
@@ -157,7 +167,7 @@ async fn difference(
         .map(|(name, _)| format!("&tenant={name}"))
         .collect();
     let path = format!("/counts?{options}{named}");
-    let counts = exact(cluster, coordinator, &path).await;
+    let counts = ask(&path).await;
     let counts = rows(&counts["counts"]);
     if counts != tenants {
         let beyond = |some: &[(String, u64)], other: &[(String, u64)]| {
@@ -178,11 +188,11 @@ async fn difference(
         let numbers = (0..*attempted).step_by(step).chain([attempted - 1]);
         for id in numbers.filter_map(|number| ledger.id(tenant, number)) {
             let path = format!("/items/{tenant}/ids/{id}?{options}");
-            let answer = exact(cluster, coordinator, &path).await;
+            let answer = ask(&path).await;
             assert_eq!(answer["counted"], true, "{who}: {tenant}, {id}");
         }
         let path = format!("/items/{tenant}/ids/i{attempted}?{options}");
-        let answer = exact(cluster, coordinator, &path).await;
+        let answer = ask(&path).await;
         assert_eq!(answer["counted"], false, "{who}: {tenant}, i{attempted}");
     }
 
@@ -190,7 +200,7 @@ async fn difference(
     let mut cursor = String::new();
     loop {
         let path = format!("/tenants?{options}&limit={LIMIT}{cursor}");
-        let page = exact(cluster, coordinator, &path).await;
+        let page = ask(&path).await;
         listed.extend(rows(&page["tenants"]));
         let Some(next) = page["next_cursor"].as_str() else {
             break;
