@@ -5,6 +5,7 @@
 #[cfg(feature = "tls")]
 mod addresses;
 pub(crate) mod connection;
+mod cut_off;
 pub(crate) mod error;
 pub(crate) mod failure_log;
 pub(crate) mod names;

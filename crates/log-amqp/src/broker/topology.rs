@@ -65,6 +65,11 @@ impl Broker {
         }
     }
 
+    /// Whether the broker has stopped reading the connection, as it does during an alarm.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.connection.status().blocked()
+    }
+
     /// A channel that operations share, one at a time.
     pub(crate) async fn channel(&mut self) -> Result<Channel, BrokerError> {
         if let Some(channel) = self

@@ -188,9 +188,11 @@ async fn announce_always(options: Arc<AmqpOptions>, mut announcer: Announcer) ->
                 return Err(BrokerError::undone(why));
             }
             let isolated = cluster_probe::wait_until_isolated(broker.with_own_channel(), here);
+            let cut_off = broker.with_own_channel().wait_until_cut_off();
             tokio::select! {
                 announced = announcer.announce_until_lost(&mut broker, &mut dialer) => announced,
                 () = isolated => Ok(()),
+                () = cut_off => Ok(()),
             }
         };
         if let Err(error) = announced.await {
@@ -296,7 +298,7 @@ async fn listen(
             Ok((subscription, here)) => {
                 dialer.reset_backoff();
                 ready.send_replace(Some(Instant::now()));
-                let (mut bound, channel) = (broker.with_own_channel(), subscription.channel);
+                let mut bound = broker.with_own_channel();
                 // An operator's command treats silence as absence, so it must not interrupt its
                 // subscription to try another address.
                 let is_node = recorder.life.is_some();
@@ -304,11 +306,12 @@ async fn listen(
                     hears_no_coordinator(broker.with_own_channel(), recorder.own.subscribe());
                 tokio::select! {
                     () = record(subscription.consumer, &mut recorder) => {}
-                    error = stay_bound(&mut bound, &channel, subscription.queue) => {
+                    error = stay_bound(&mut bound, subscription.queue) => {
                         tracing::warn!(%error, "subscription to announcements lost; renewing it");
                     }
                     () = cluster_probe::wait_until_isolated(broker.with_own_channel(), here) => {}
                     () = unheard, if is_node => {}
+                    () = broker.with_own_channel().wait_until_cut_off(), if is_node => {}
                 }
                 ready.send_replace(None);
             }

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
+use lapin::Consumer;
 use lapin::options::{BasicConsumeOptions, BasicQosOptions, QueueBindOptions, QueueDeclareOptions};
 use lapin::types::{FieldTable, ShortString};
-use lapin::{Channel, Consumer};
 
 use crate::broker::connection::random;
 use crate::broker::{Broker, BrokerError, timed};
@@ -20,31 +20,24 @@ const BIND_INTERVAL: Duration = Duration::from_secs(10);
 /// A consumer on this connection's announcement queue.
 pub(super) struct Subscription {
     pub consumer: Consumer,
-    pub channel: Channel,
     pub queue: ShortString,
 }
 
 /// Rebinds the announcement queue periodically, and returns the first error. The broker does not
-/// notify consumers when the exchange is deleted or the broker loses track of the queue.
-pub(super) async fn stay_bound(
-    broker: &mut Broker,
-    channel: &Channel,
-    queue: ShortString,
-) -> BrokerError {
+/// notify consumers when the exchange is deleted or the broker loses track of the queue. A binding
+/// can take long, so it does not use the consumer's channel, whose deliveries it would hold up.
+pub(super) async fn stay_bound(broker: &mut Broker, queue: ShortString) -> BrokerError {
     loop {
         tokio::time::sleep(BIND_INTERVAL).await;
-        if let Err(error) = bind(broker, channel, &queue).await {
+        if let Err(error) = bind(broker, &queue).await {
             return error;
         }
     }
 }
 
-async fn bind(
-    broker: &mut Broker,
-    channel: &Channel,
-    queue: &ShortString,
-) -> Result<(), BrokerError> {
+async fn bind(broker: &mut Broker, queue: &ShortString) -> Result<(), BrokerError> {
     broker.declare_presence().await?;
+    let channel = broker.channel().await?;
     let bound = channel.queue_bind(
         queue.clone(),
         broker.names.presence().into(),
@@ -61,14 +54,13 @@ pub(super) async fn subscribe(broker: &mut Broker) -> Result<Subscription, Broke
     // Use a prefixed name, because a least-privilege user may not access server-named queues.
     let queue: ShortString = broker.names.presence_queue(random()).into();
     timed(channel.queue_declare(queue.clone(), options, FieldTable::default())).await?;
-    bind(broker, &channel, &queue).await?;
+    bind(broker, &queue).await?;
     let few = channel.basic_qos(ANNOUNCEMENTS_MAX, BasicQosOptions::default());
     timed(few).await?;
     let (tag, options) = (ShortString::default(), BasicConsumeOptions::default());
     let consumer = channel.basic_consume(queue.clone(), tag, options, FieldTable::default());
     Ok(Subscription {
         consumer: timed(consumer).await?,
-        channel,
         queue,
     })
 }

@@ -216,6 +216,19 @@ impl Channel {
         Ok(())
     }
 
+    /// Only checks that the exchange exists: the product binds no exchange that gets messages.
+    pub async fn exchange_bind(
+        &self,
+        _: ShortString,
+        source: ShortString,
+        _: ShortString,
+        _: ExchangeBindOptions,
+        _: FieldTable,
+    ) -> Result<()> {
+        let find = |broker: &mut Broker| broker.declare_exchange(source.as_str(), true, true);
+        self.0.call(find).await
+    }
+
     pub async fn exchange_delete(&self, name: ShortString, _: ExchangeDeleteOptions) -> Result<()> {
         let delete = |broker: &mut Broker| {
             broker.delete_exchange(name.as_str());

@@ -22,6 +22,7 @@ options! {
     BasicPublishOptions { mandatory, immediate }
     BasicQosOptions { global }
     ConfirmSelectOptions { nowait }
+    ExchangeBindOptions { nowait }
     ExchangeDeclareOptions { passive, durable, auto_delete, internal, nowait }
     ExchangeDeleteOptions { if_unused, nowait }
     QueueBindOptions { nowait }

@@ -262,6 +262,7 @@ impl ConsumerSession {
                 let since = Instant::now();
                 let stream = consuming.insert(stream);
                 let isolated = cluster_probe::wait_until_isolated(broker.with_own_channel(), here);
+                let cut_off = broker.with_own_channel().wait_until_cut_off();
                 let names = broker.names.clone();
                 self.first = false;
                 self.cancelled = false;
@@ -273,6 +274,7 @@ impl ConsumerSession {
                     end = self.keep_checking(broker) => end,
                     () = renewals.run() => End::Lost,
                     () = isolated => End::Lost,
+                    () = cut_off => End::Lost,
                 };
                 if since.elapsed() >= LASTED_MIN {
                     dialer.reset_backoff();
