@@ -2,47 +2,86 @@
 //! RabbitMQ 4 keeps such a node's connections open. Its consumers then get nothing, although their
 //! queues still report them, and its announcements reach only its own clients.
 //!
-//! Invariant: only a probe that stays unanswered ends a connection, and only if there is another
-//! address. The probe is a binding that routes nothing, because nobody publishes to a marker.
+//! Invariant: a connection ends only if another node answers a probe that its own node leaves
+//! unanswered. A hung node, which stalls the probe on all nodes, therefore ends none. The probe is
+//! a binding that routes nothing, because nobody publishes to a marker.
 
 use std::future::pending;
-use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use lapin::options::ExchangeBindOptions;
 use lapin::types::{FieldTable, ShortString};
 use tokio::time::{sleep, timeout};
 
+use super::connection::connect;
 use super::{Broker, BrokerError, Marker};
+use crate::options::AmqpUrl;
 
-/// The pause between two probes, and the least time that a probe may take.
+/// The pause between two probes, and how long a probe may take.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Broker {
     /// Resolves once the connected node can't change the broker's metadata, which needs a majority.
     pub(crate) async fn wait_until_cut_off(mut self) {
-        let (other, limit) = (self.with_own_channel(), self.options.confirm_timeout);
-        // An alarm or a slow store also holds the answer back, on any node.
-        let is_held_back = || other.is_blocked() || other.window.is_exhausted();
+        let watcher = self.with_own_channel();
         while self.options.urls.len() >= 2 {
             sleep(PROBE_INTERVAL).await;
-            if is_held_back() {
+            if self.is_held_back() {
                 continue;
             }
-            let mut probe = pin!(self.bind_marker_to_itself());
-            // An error is an answer. A lost connection is left to its owner.
-            while timeout(limit.max(PROBE_INTERVAL), &mut probe)
-                .await
-                .is_err()
-            {
-                if !is_held_back() {
-                    let url = &other.options.urls[other.address];
+            tokio::select! {
+                biased;
+                // An error is an answer too. A lost connection is left to its owner.
+                _ = self.bind_marker_to_itself() => {}
+                () = watcher.wait_until_overtaken() => {
+                    let url = &watcher.options.urls[watcher.address];
                     tracing::warn!(%url, "broker node reaches no majority; trying the next one");
                     return;
                 }
             }
         }
         pending().await
+    }
+
+    /// Whether an alarm or a slow store delays this connection's answers, as it would on any node.
+    fn is_held_back(&self) -> bool {
+        self.is_blocked() || self.window.is_exhausted()
+    }
+
+    /// Resolves once a probe that begins now is overdue, and another node has answered one.
+    async fn wait_until_overtaken(&self) {
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            if !self.is_held_back() && self.is_answered_elsewhere().await && !self.is_held_back() {
+                return;
+            }
+        }
+    }
+
+    async fn is_answered_elsewhere(&self) -> bool {
+        let others = self.options.urls.iter().enumerate();
+        let others = others.filter(|(address, _)| *address != self.address);
+        let probes = others.map(|(address, url)| self.is_answered_at(address, url));
+        let mut probes = FuturesUnordered::from_iter(probes);
+        while let Some(is_answered) = probes.next().await {
+            if is_answered {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn is_answered_at(&self, address: usize, url: &AmqpUrl) -> bool {
+        let Ok(link) = connect(&self.options, url, address, "looking for a majority").await else {
+            return false;
+        };
+        let mut there = Self::new(Arc::clone(&self.options), &link);
+        let answer = timeout(PROBE_INTERVAL, there.bind_marker_to_itself()).await;
+        link.close().await;
+        matches!(answer, Ok(Ok(())))
     }
 
     /// A node answers declarations of what exists by itself, but not even a repeated binding.

@@ -127,9 +127,11 @@ pub async fn announce_division(mut options: watch::Receiver<Arc<AmqpOptions>>) -
         let announced = async {
             let here = cluster_probe::check(&mut broker, OnSilence::Ignore).await?;
             let isolated = cluster_probe::wait_until_isolated(broker.with_own_channel(), here);
+            let cut_off = broker.with_own_channel().wait_until_cut_off();
             tokio::select! {
                 announced = announce(&mut broker, &mut dialer) => announced,
                 () = isolated => Ok(()),
+                () = cut_off => Ok(()),
                 Ok(()) = options.changed() => Ok(()),
             }
         };
