@@ -115,7 +115,8 @@ async fn runs_with_late_deliveries(load: &mut Load, cluster: &mut Cluster, name:
 /// have all of them while the others are killed.
 async fn finish(load: Load, cluster: &mut Cluster, unnamed: &[&str]) {
     let ledger = load.settle(cluster).await;
-    assert_eq!(ending::differences(cluster, &ledger).await, []);
+    let differences = ending::differences_beside_unnamed(cluster, &ledger, unnamed).await;
+    assert_eq!(differences, []);
     ending::check_survivors(cluster, &ledger, unnamed).await;
     let attempted = || ledger.tenants().map(|(_, attempted)| attempted);
     cluster.stop_and_verify(attempted().count(), attempted().sum());

@@ -36,6 +36,16 @@ pub struct Difference {
 /// If the counts are right, and an item, a page or usage is not.
 #[must_use]
 pub async fn differences(cluster: &mut Cluster, ledger: &Ledger) -> Vec<Difference> {
+    differences_beside_unnamed(cluster, ledger, &[]).await
+}
+
+/// Like [`differences`], if no coordinator names the counters in `unnamed`.
+#[must_use]
+pub async fn differences_beside_unnamed(
+    cluster: &mut Cluster,
+    ledger: &Ledger,
+    unnamed: &[&str],
+) -> Vec<Difference> {
     let mut found = differences_of_coordinators(cluster, ledger).await;
     if !found.is_empty() {
         return found;
@@ -65,12 +75,23 @@ pub async fn differences(cluster: &mut Cluster, ledger: &Ledger) -> Vec<Differen
         for other in names.iter().filter(|other| *other != name) {
             cluster.counter(other).process.pause();
         }
-        found.extend(difference(cluster, 0, "session", ledger, &format!("{name} alone")).await);
+        let (consistency, who) = (consistency_alone(name, unnamed), format!("{name} alone"));
+        found.extend(difference(cluster, 0, consistency, ledger, &who).await);
         for other in names.iter().filter(|other| *other != name) {
             cluster.counter(other).process.resume();
         }
     }
     found
+}
+
+/// How to read from the only counter that answers. An unnamed one can't prove that it has every
+/// coordinator's posts, so its answers are not exact.
+fn consistency_alone(name: &str, unnamed: &[&str]) -> &'static str {
+    if unnamed.contains(&name) {
+        "eventual"
+    } else {
+        "session"
+    }
 }
 
 /// Asks a cluster with partitions while each counter in turn is away. With two replicas, that asks
@@ -119,9 +140,7 @@ pub async fn check_survivors(cluster: &mut Cluster, ledger: &Ledger, unnamed: &[
             cluster.consumers(other, 0);
         }
         let who = format!("{name}, the only one that is left");
-        // An unnamed counter alone can't prove that it has every coordinator's posts.
-        let is_unnamed = unnamed.contains(&name.as_str());
-        let consistency = if is_unnamed { "eventual" } else { "session" };
+        let consistency = consistency_alone(name, unnamed);
         assert_eq!(
             difference(cluster, 0, consistency, ledger, &who).await,
             None
