@@ -1,5 +1,6 @@
 """The scenarios of browser.py in which the service stops and starts. Each prints "stop" and "start" to ask for that."""
 
+import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
@@ -67,6 +68,14 @@ def probes_without_the_key(page: Page, url: str, key: str) -> None:
     sign_in(page, key)
 
 
+def outlasts_a_proxy_without_a_route(page: Page) -> None:
+    meters = re.compile("/meters")
+    page.route(meters, lambda route: route.fulfill(status=404, body="404 page not found"))
+    button(page, "Show").click()
+    expect(page.get_by_role("alert")).to_contain_text("This page tries again.")
+    page.unroute(meters)
+
+
 def run_outage(browser: Browser, url: str, write: str, read: str) -> None:
     """`url` may have TLS and a path. The key `read` has no scope but read, so its page gets no events."""
     page = new_page(browser, [], ignore_https_errors=True, viewport={"width": 360, "height": 560})
@@ -86,6 +95,7 @@ def run_outage(browser: Browser, url: str, write: str, read: str) -> None:
         expect(page.get_by_text("You are still signed in")).to_be_in_viewport()
         check_accessible(page, "old numbers")
     probes_without_the_key(page, url, read)
+    outlasts_a_proxy_without_a_route(page)
     page.get_by_role("link", name="Tenants", exact=True).click()
     expect(page.locator("td.sums")).to_have_text("12 sum of tokens")
     page.route("**/tenants?*", lambda route: route.fulfill(status=503))

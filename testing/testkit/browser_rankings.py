@@ -73,6 +73,11 @@ def leads_from_a_top_user_to_the_readings(page: Page, url: str) -> None:
     check_narrow_and_dark(page, "the top users")
     page.get_by_role("button", name="More groups").click()
     expect(rows).to_have_count(100)
+    rows.nth(39).get_by_role("button").click()
+    page.reload()
+    expect(rows.nth(39).get_by_role("button")).to_have_attribute("aria-pressed", "true")
+    page.go_back()
+    expect(page.locator(".readings td.id")).to_have_text([f"{ODD}-4"])
     _, *lines = saved(page)
     assert (len(lines), sum(int(line[6]) for line in lines)) == (2 * (USERS + 1), 1540), lines
     post(page, url, [reading("zeta", "whale", 5000)])

@@ -142,6 +142,15 @@ def history_has_each_selection(page: Page, url: str) -> None:
     expect_state(*states[1])
 
 
+def a_choice_during_the_first_load_keeps_the_day(page: Page, url: str) -> None:
+    page.goto("about:blank")
+    with holding(page, "/meter") as wait_for_read:
+        page.goto(f"{url}/#/tenants/acme?{DAYS}&meter=tokens&bar={THIRD[0]}")
+        wait_for_read()
+        page.get_by_label("Measure").select_option("max")
+    expect(page.locator(".total")).to_have_text("20")
+
+
 def a_filtered_file_names_its_filter(page: Page, url: str) -> None:
     def expect_marked(label: str, name: str, column: str, text: str) -> list[list[str]]:
         found, (head, *rows) = saved(page, label)
@@ -273,6 +282,12 @@ def invalid_days_are_named(page: Page, url: str) -> None:
     expect(alert).to_contain_text("The period has no first day")
     visit(page, url, "from=2025-05-01&to=tomorrow")
     expect(alert).to_contain_text("The last day is not a date")
+    for which in "first", "last":
+        visit(page, url, "from=2025-05-01&to=2025-06-01")
+        page.get_by_label(f"{which} day").fill("0025-05-01")
+        button(page, "Show").click()
+        expect(alert).to_contain_text(f"The year of the {which} day is incomplete")
+        expect(page.get_by_label(f"{which} day")).to_have_value("0025-05-01")
     visit(page, url, f"{DAYS}&meter=tokens")
     expect(page.locator(".total")).to_have_text("130")
     # Without its month, the day is empty for a script, and the period would run until now.
@@ -316,6 +331,7 @@ def run_selection(browser: Browser, url: str) -> None:
     select_and_save(page, url)
     a_day_narrows_the_counts_of_ids(page, url)
     history_has_each_selection(page, url)
+    a_choice_during_the_first_load_keeps_the_day(page, url)
     a_filtered_file_names_its_filter(page, url)
     nothing_is_saved_during_a_load(page, url)
     assert messages == [], messages

@@ -121,6 +121,8 @@ export async function request(path, { limitMs = 35_000, headers, parse = JSON.pa
   if (response.status === 401 && !needsKey) {
     throw new Failure(403, "A proxy refused the request", "It asks for a login of its own. Reload the page to enter it.");
   }
+  // A proxy that finds its services by itself, such as Traefik, has no route while this one is down.
+  if (response.status === 404 && !body?.type) throw new Failure(0, "The service does not answer", "This page tries again.");
   if (response.status === 410 && body?.expired_before) {
     const expired = new Failure(410, "Readings of this period have expired", "Try again for the rest of the period.");
     throw Object.assign(expired, { expiredBefore: body.expired_before });

@@ -5,7 +5,7 @@ import { allUsage } from "./all-usage.js";
 import { Failure, h, may, refill, request, reveal, setText, trouble, urlOf } from "./dom.js";
 import { overview, withProblems } from "./overview.js";
 import { counters } from "./counters.js";
-import { AGE_CHANGED, catchUp, hasBroken, isLate, repeat } from "./refresh.js";
+import { AGE_CHANGED, catchUp, hasBroken, isLate, markOld, repeat } from "./refresh.js";
 import { tenant, tenants } from "./tenants.js";
 
 /** How long to wait for an event or an answer before the connection counts as lost, in milliseconds. */
@@ -88,6 +88,8 @@ function show({ focus }) {
   let list;
   const end = repeat(async () => {
     const { flagged } = await request("flagged").catch(() => null) ?? {};
+    const box = element.querySelector(".flagged");
+    if (box) markOld(box, !flagged);
     if (flagged?.length) list ??= await import("./flagged.js");
     if (flagged) list?.show(element, flagged);
   }, 5000);

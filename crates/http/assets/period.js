@@ -63,7 +63,7 @@ export function localTime(timeZone, ms) {
     const two = "2-digit";
     const format = new Intl.DateTimeFormat("en-US", { timeZone, year: "numeric", month: two, day: two, hour: two, minute: two, hourCycle: "h23" });
     const parts = Object.fromEntries(format.formatToParts(ms).map(({ type, value }) => [type, value]));
-    return `${parts.year}-${parts.month}-${parts.day}T${parts.hour}:${parts.minute}:00`;
+    return `${parts.year.padStart(4, "0")}-${parts.month}-${parts.day}T${parts.hour}:${parts.minute}:00`;
   } catch {
     // The service says what is wrong with the zone.
     return new Date(ms).toISOString().slice(0, 19);
@@ -151,6 +151,8 @@ function checkDays(choice) {
   if (!from) throw new Failure(null, "The period has no first day", "Choose a first day or a range: from is missing in the address.");
   for (const [which, bound] of [["first", from], ["last", to]]) {
     if (bound && !hasDay(bound)) throw new Failure(null, `The ${which} day is not a date`, `The day “${bound}” does not exist. Choose one such as 2025-05-01.`);
+    // A date field takes a typed 25 for the year 0025.
+    if (bound.startsWith("0")) throw new Failure(null, `The year of the ${which} day is incomplete`, "Type all four digits, as in 2025.");
   }
   const [first, last] = daysOf(choice);
   if (first && last && last < first) {

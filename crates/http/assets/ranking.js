@@ -133,13 +133,13 @@ const linesOf = ({ groups, series, whereOf }) => ranked(groups).map((group) => {
 });
 
 /**
- * The groups of a meter, ranked. New numbers keep the table unfolded.
+ * The groups of a meter, ranked. New numbers keep the table unfolded, and a newly picked group is never folded away.
  * @param {"h2" | "h3"} heading
  */
 export function groupRanking(heading) {
   /** @type {Grouping | undefined} */
   let shown;
-  let isUnfolded = false;
+  let [isUnfolded, picked] = [false, ""];
   const [title, hint, table] = [h(heading), h("span", { class: "quiet" }), h("div")];
   const more = h("button", { class: "plain" });
   /** @type {Ranking | undefined} */
@@ -163,8 +163,12 @@ export function groupRanking(heading) {
     draw();
     if (!isUnfolded) reveal(element);
   });
-  const show = (/** @type {Grouping | undefined} */ next) => {
-    shown = next;
+  /** @type {(next: Grouping | undefined, where?: string[]) => void} */
+  const show = (next, where = []) => {
+    const isPicked = (/** @type {Group} */ group) => JSON.stringify(next?.whereOf?.([group])) === picked;
+    const before = picked;
+    [shown, picked] = [next, JSON.stringify(where)];
+    isUnfolded ||= picked !== before && ranked(next?.groups ?? []).findIndex(isPicked) >= FIRST_GROUPS;
     saving.disabled = false;
     draw();
   };

@@ -186,7 +186,7 @@ function results(narrow) {
     for (const part of [lead, result]) markOld(part, false);
     result.hidden = false;
     saving.update();
-    ranking.show(report.grouping);
+    ranking.show(report.grouping, narrowing.where);
     refill(problem, warning(report));
     // Plain items have no time, so an empty period of ids leaves the lead to the tenant's count.
     lead.hidden = report.isEmpty && !report.source;
@@ -237,7 +237,7 @@ function results(narrow) {
     empty.replaceChildren();
     list?.stop();
   };
-  const isFailed = () => result.hidden;
+  const isFailed = () => result.hidden && problem.hasChildNodes();
   return { lead, problem, elements: [problem, result, below], show, fail, expire, isFailed, close: () => [list?.stop(), saving.cancel(), chart.close()] };
 }
 
