@@ -81,6 +81,19 @@ async fn a_restored_service_starts_only_with_keys_or_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stored_backup_of_a_service_with_keys_stays_locked() {
+    let dir = TempDir::new().expect("made");
+    let (dir, root) = (dir.path(), env!("CARGO_MANIFEST_DIR"));
+    let backup = Path::new(root).join("tests/fixtures/with-keys/whole.backup");
+    fs::copy(backup, dir.join("b")).expect("copied");
+    assert_output(dir, "restore --from b --data-dir data", 0, "had API keys");
+    refuses_to_start(dir, "data");
+    fs::remove_file(dir.join("data/KEYS.missing")).expect("removed");
+    let node = Node::start_in(&dir.join("data"), &AUTO);
+    assert_eq!(node.count("asd").await, 10);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_in_one_file_and_a_salvaged_directory_stay_locked() {
     let dir = TempDir::new().expect("made");
     let dir = dir.path();
