@@ -69,14 +69,14 @@ pub enum Event<'a> {
         /// The flag that says the same.
         flag: &'a str,
     },
-    /// The currency of a file's amounts in a meter. The other files of a load must agree.
+    /// A currency of a file's amounts. All those of one `meter` in a load must agree.
     Currency {
-        /// The line of the first amount with a currency.
+        /// The line that shows the currency.
         line: u64,
-        /// The meter.
-        meter: &'a str,
+        /// The meter whose amount shows it; `None` for a column of currencies.
+        meter: Option<&'a str>,
         /// Its symbol or code.
-        currency: &'static str,
+        currency: &'a str,
     },
     /// A pipe's rows wait from here on, until a column's spelling is settled.
     Waiting {

@@ -21,14 +21,17 @@ const SHARED_ROW: &str = ". If the files are overlapping exports, give them as s
     arguments, as in exports/*, so that a shared row counts once. If they are the parts of one \
     export, add --parts, so that each row counts";
 
+const BY_CURRENCY: &str = ". Or name the column of currencies with --dimension-column, and group \
+    every total by it";
+
 pub(super) struct Checks<'a> {
     load: &'a Load,
     /// The name of each file, and the first file of each argument, by their numbers.
     files: Vec<Arc<str>>,
     arguments: Vec<usize>,
     tenants: Option<Tenants>,
-    /// The currency of each meter that has one, and the first row that shows it.
-    currencies: Vec<(String, &'static str, RowPlace)>,
+    /// The currency of each meter, or of a column of currencies, and the first row that shows it.
+    currencies: Vec<(Option<String>, String, RowPlace)>,
     row_ids: RowIds,
     /// The rows since the last [`Self::check`], if there are any that need the check.
     repeats: Option<Repeats>,
@@ -88,17 +91,18 @@ impl<'a> Checks<'a> {
     pub(super) fn add_currency(
         &mut self,
         line: u64,
-        meter: &str,
-        currency: &'static str,
+        meter: Option<&str>,
+        currency: &str,
     ) -> Result<(), ReadError> {
         let place = self.place(line);
-        match self.currencies.iter().find(|(name, ..)| name == meter) {
-            None => self.currencies.push((meter.to_owned(), currency, place)),
+        let mut known = self.currencies.iter();
+        match known.find(|(name, ..)| name.as_deref() == meter) {
+            None => (self.currencies).push((meter.map(str::to_owned), currency.to_owned(), place)),
             Some((_, first, _)) if *first == currency => {}
             Some((_, first, other)) => {
                 let words = [
                     format!("the currency is {currency}, but {first}"),
-                    format!("; {ONE_CURRENCY}"),
+                    format!("; {ONE_CURRENCY}{}", meter.map_or(BY_CURRENCY, |_| "")),
                 ];
                 return Err(self
                     .refusal(&Clash {

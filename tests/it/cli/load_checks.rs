@@ -120,6 +120,25 @@ fn a_refused_load_of_items_posts_nothing_and_its_flag_repairs_it() {
 }
 
 #[test]
+fn amounts_beside_two_currencies_are_loaded_only_with_that_dimension() {
+    let node = Node::start(&[]);
+    let user = User::of(node.url());
+    let priced = |rows| table(rows).replace("n,v", "amount,Currency");
+    user.write("mixed", priced("1,10,usd 2,5,USD 3,1000,jpy"));
+    user.write("yen", priced("4,1,JPY 5,2,"));
+    user.write("dollars", priced("6,1,$"));
+    let load =
+        |files| format!("load {files} --tenant t --time-column time --value-column n=amount");
+    let mixed = "mixed, line 4: the currency is JPY, but $ on line 2; load each";
+    user.fails(&load("mixed --skip-invalid"), mixed);
+    user.fails(&load("yen dollars"), "but JPY on line 2 of yen");
+    user.ok(&load("yen"));
+    assert_eq!(total(&user, "t"), "3");
+    user.ok(&load("mixed --dimension-column currency"));
+    assert_eq!(total(&user, "t"), "1018");
+}
+
+#[test]
 fn a_refused_load_of_readings_stores_nothing_and_its_flag_repairs_it() {
     let node = Node::start(&[]);
     let user = User::of(node.url());

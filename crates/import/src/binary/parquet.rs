@@ -35,11 +35,24 @@ const READ_BYTES_MAX: usize = 16 * ROW_BYTES_MAX;
 struct Wanted {
     column: usize,
     meaning: Meaning,
-    /// `None` if the column is read for the row hash.
+    /// `None` if the column is read for the row hash, or for its currencies.
     role: Option<Role>,
     detail: Detail,
     /// Values below this definition level are null.
     level: i16,
+}
+
+impl Wanted {
+    /// A column without a role, unless its values can't be read.
+    fn stored(column: usize, kind: &ColumnDescriptor) -> Option<Self> {
+        Some(Self {
+            column,
+            meaning: any_meaning(kind)?,
+            role: None,
+            detail: Detail::Stored,
+            level: kind.max_def_level(),
+        })
+    }
 }
 
 pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
@@ -54,6 +67,8 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     if rows.options.has_id_from_row() {
         wanted.extend(all_columns(schema, &names)?);
     }
+    let currency = wanted.len();
+    wanted.extend(currencies(schema, &names, rows));
     if rows.searches_left > 0 {
         let others = (0..names.len()).filter(|at| !places.cells.contains(at));
         match others
@@ -73,6 +88,9 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
                     cells.add(name.as_bytes(), value);
                 }
                 rows.hash_row(cells);
+            }
+            if let Some(cell) = values.get(currency) {
+                rows.take_currency(rows.lines, cell)?;
             }
             rows.table_row(rows.lines, &places, |index| &values[index])
         })?;
@@ -176,17 +194,17 @@ fn wanted(
     Ok(wanted)
 }
 
+/// The column of currencies that no flag selects.
+fn currencies(schema: &[ColumnDescPtr], names: &[String], rows: &Rows<'_>) -> Option<Wanted> {
+    let column = names.iter().position(|name| rows.has_currencies(name))?;
+    Wanted::stored(column, &schema[column])
+}
+
 /// Every column, for the hash of the rows.
 fn all_columns(schema: &[ColumnDescPtr], names: &[String]) -> Result<Vec<Wanted>, ReadError> {
     let all = schema.iter().enumerate().map(|(column, kind)| {
         let unusable = || unusable(&names[column], "value, which --id-from-row needs, in");
-        Ok(Wanted {
-            column,
-            meaning: any_meaning(kind).ok_or_else(unusable)?,
-            role: None,
-            detail: Detail::Stored,
-            level: kind.max_def_level(),
-        })
+        Wanted::stored(column, kind).ok_or_else(unusable)
     });
     all.collect()
 }

@@ -4,11 +4,11 @@
 
 use serde_json::value::RawValue;
 
-use super::object::{self, Members, find, members, objects, only_array};
+use super::object::{self, Members, find, members, objects, only_array, paths};
 use super::wanted::missing;
 use crate::options::Role;
 use crate::row_id::Cells;
-use crate::rows::Rows;
+use crate::rows::{Rows, SEARCHED_ROWS_MAX};
 use crate::value::Value;
 use crate::{Problem, ReadError, Warning};
 
@@ -22,6 +22,10 @@ pub(super) struct More {
     seen: Vec<bool>,
     /// The error if no row has any value: with `--null`, every row would be left out.
     no_value: Option<ReadError>,
+    /// The field of currencies that no flag selects.
+    currency: Option<String>,
+    /// The number of rows that were searched for that field.
+    searched: u8,
 }
 
 impl More {
@@ -61,6 +65,24 @@ impl More {
             self.no_value = Some(ReadError::Line(line, missing(name, object, rows)));
         }
         None
+    }
+
+    /// Reports the row's currency. Listing all fields is slow, so only the first rows are searched.
+    pub(super) fn take_currency(
+        &mut self,
+        line: u64,
+        object: &Members<'_>,
+        rows: &mut Rows<'_>,
+    ) -> Result<(), ReadError> {
+        if self.currency.is_none() && self.searched < SEARCHED_ROWS_MAX {
+            self.searched += 1;
+            let mut names = paths(object).into_iter().map(|(name, _)| name);
+            self.currency = names.find(|name| rows.has_currencies(name));
+        }
+        match &self.currency {
+            Some(name) => rows.take_currency(line, &find(object, name, Role::Dimension)),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn finish(self, rows: &mut Rows<'_>) -> Result<(), ReadError> {

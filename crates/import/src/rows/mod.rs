@@ -3,6 +3,7 @@
 //! Invariant: ids and tenants keep the bytes of their cells, except that composite ids are joined,
 //! and the service would accept every item.
 
+mod currency;
 mod names;
 mod other_cells;
 mod reading;
@@ -27,8 +28,8 @@ use crate::time::Times;
 use crate::value::Value;
 use crate::{Detected, Event, Format, Options, Problem, ReadError, Sink, Warning};
 
-/// How many rows are searched for an unused time column, which may be empty in the first rows.
-const SEARCHED_ROWS_MAX: u8 = 10;
+/// How many rows are searched for unused times or currencies, which the first rows may lack.
+pub(crate) const SEARCHED_ROWS_MAX: u8 = 10;
 
 /// Validates the rows of one file, and sends the resulting events to the sink.
 pub(crate) struct Rows<'a> {
@@ -59,6 +60,8 @@ pub(crate) struct Rows<'a> {
     pub unused_times: Option<String>,
     /// Whether the table has the header of one of Headcount's CSV exports.
     pub is_own_export: bool,
+    /// The latest cell of a column of currencies.
+    currency_cell: Vec<u8>,
     survey: Survey,
     /// The rows that wait for the survey.
     backlog: Option<Backlog>,
@@ -92,6 +95,7 @@ impl<'a> Rows<'a> {
             searches_left: u8::from(options.time.is_none()) * SEARCHED_ROWS_MAX,
             unused_times: None,
             is_own_export: false,
+            currency_cell: Vec::new(),
             survey: Survey::new(options),
             backlog: None,
             totals: Totals::new(options.meters()),
@@ -174,10 +178,13 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// Sets the format, and sends `Event::Detected`.
+    /// Sets the format, and sends `Event::Detected` and the currency in the file's path.
     pub(crate) fn begin(&mut self, format: Format) -> Result<(), ReadError> {
         self.detected.format = format.name();
-        self.tell_detected()
+        self.tell_detected()?;
+        let path = self.path;
+        let currency = path.all().find(|(name, _)| self.has_currencies(name));
+        currency.map_or(Ok(()), |(_, cell)| self.take_currency(1, &cell))
     }
 
     #[cold]

@@ -179,7 +179,7 @@ impl Rows<'_> {
             };
             first = first.or(problem);
             if let Some(currency) = self.survey.amounts[at].untold_currency.take() {
-                let meter = &named.name;
+                let meter = Some(&*named.name);
                 self.tell(Event::Currency {
                     line,
                     meter,

@@ -141,14 +141,12 @@ impl RowFormat {
             (least..=3).contains(&record.cell(at).len())
                 && record.cell(at).iter().all(u8::is_ascii_digit)
         };
-        let (places, readings) = (&self.header.places, rows.options.readings.as_ref());
-        let mut columns = places.cells.iter().zip(&places.roles);
+        let readings = rows.options.readings.as_ref();
+        let mut amounts = self.header.places.cells_of(Role::Amount);
         self.dialect.delimiter == b','
             && record.len() > self.header.width
             && readings.is_some_and(|readings| readings.decimal.is_none())
-            && columns.any(|(&at, role)| {
-                *role == Role::Amount && has_digits(at, 1) && has_digits(at + 1, 3)
-            })
+            && amounts.any(|at| has_digits(at, 1) && has_digits(at + 1, 3))
     }
 
     /// Processes a record whose source text is `raw`.

@@ -30,6 +30,8 @@ pub(crate) struct Header {
     pub width: usize,
     /// The number of fields in each row, once a row has shown it. See [`Self::is_padded`].
     pub row_width: Option<usize>,
+    /// The column of currencies that no flag selects.
+    currency: Option<usize>,
     /// The names that identify a repeated header. Empty if the table has no header.
     wanted: Vec<String>,
     record: Record,
@@ -81,8 +83,10 @@ impl Header {
             *first = first.trim_start_matches(BYTE_ORDER_MARK).to_owned();
         }
         let places = find_columns(&names, rows).map_err(|why| ReadError::Line(record.line, why))?;
+        let currency = names.iter().position(|name| rows.has_currencies(name));
         names.retain(|name| !name.is_empty());
         Ok(Self {
+            currency,
             wanted: if rows.names_nothing() {
                 names
             } else {
@@ -187,6 +191,7 @@ impl Header {
             places,
             width,
             row_width: Some(width),
+            currency: None,
             wanted: Vec::new(),
             record: Record::default(),
         })
@@ -213,6 +218,9 @@ impl Header {
             rows.hash_row(cells);
         } else if options.meters() > 0 {
             rows.find_label(record.cells());
+        }
+        if let Some(at) = self.currency {
+            rows.take_currency(line, &cell(at, Role::Dimension))?;
         }
         if rows.searches_left > 0 {
             let others = (0..self.width).filter(|at| !self.places.cells.contains(at));

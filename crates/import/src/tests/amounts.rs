@@ -138,3 +138,49 @@ fn a_currency_may_have_several_names_and_each_column_its_own() {
         &["a@t 1 2", "b@t 3 4"],
     );
 }
+
+#[test]
+fn a_column_of_currencies_is_told_beside_money_unless_a_flag_selects_it() {
+    let table = "id,Currency,amount,n\na,usd,1,1\nb,usd,2,2\nc,nan,3,3\nd,THB,4,4\n";
+    let told = ["2 in $", "a@t 1", "b@t 2", "c@t 3", "5 in THB", "d@t 4"];
+    check(table, "for=t value=amount", &told);
+    for words in [
+        "value=n",
+        "value=amount by=currency",
+        "value=amount id=id,currency",
+    ] {
+        let told = events_of_file(table, &format!("for=t {words}"));
+        assert!(!told.concat().contains(" in "), "{words}: {told:?}");
+    }
+    let json = r#"{"id":"a","user":{"currency":"GBP"},"data":{"cost":1}}
+        {"id":"b","user":{"currency":"GBP"},"data":{"cost":2,"currency_code":"EUR"}}"#;
+    check(json, "for=t value=data.cost", &["a@t 1", "2 in €", "b@t 2"]);
+}
+
+#[test]
+fn a_folder_may_name_the_currency() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("currency=JPY")).unwrap();
+    std::fs::write(dir.path().join("currency=JPY/a.csv"), "").unwrap();
+    let found = parts(dir.path().to_str().unwrap()).unwrap();
+    let input = Input {
+        name: "a.csv",
+        bytes: Box::new(&b"id,price\na,6\n"[..]),
+        file: None,
+    };
+    let told = events_of(input, found.first(), "for=t value=price");
+    assert_eq!(told, ["1 in JPY", "a@t 6"]);
+}
+
+#[test]
+#[cfg_attr(not(feature = "parquet"), ignore = "needs the feature parquet")]
+fn the_currencies_of_parquet_are_told_and_change_no_hash() {
+    let money = include_bytes!("../../samples/money.parquet");
+    let told = ["1 in $", "a@t 1", "b@t 2", "3 in JPY", "c@t 3"];
+    check(money, "for=t value=amount", &told);
+    let mut hashed = events_of_file(money, "for=t row value=amount");
+    hashed.retain(|event| !event.contains(" in "));
+    let selected = events_of_file(money, "for=t row value=amount by=currency");
+    let is_same = |(hashed, selected): (&String, &String)| selected.starts_with(hashed);
+    assert!(hashed.len() == 3 && hashed.iter().zip(&selected).all(is_same));
+}
