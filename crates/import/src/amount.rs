@@ -159,12 +159,6 @@ fn undressed(mut text: &str) -> Option<(bool, &str, &'static str)> {
     Some((sign == Some(true), text, currency.map_or("", usual_name)))
 }
 
-/// Whether a cell in upper case is a code such as `THB`, or a known symbol.
-pub(crate) fn is_currency(text: &str) -> bool {
-    text.len() == 3 && text.bytes().all(|byte| byte.is_ascii_uppercase())
-        || without_currency(text).is_some_and(|(_, rest)| rest.is_empty())
-}
-
 /// One name for a currency that a column may spell in several ways.
 pub(crate) fn usual_name(currency: &str) -> &str {
     match currency {

@@ -68,7 +68,8 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
         wanted.extend(all_columns(schema, &names)?);
     }
     let currency = wanted.len();
-    wanted.extend(currencies(schema, &names, rows));
+    let column = rows.currency_column(&names);
+    wanted.extend(column.and_then(|at| Wanted::stored(at, &schema[at])));
     if rows.searches_left > 0 {
         let others = (0..names.len()).filter(|at| !places.cells.contains(at));
         match others
@@ -90,7 +91,7 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
                 rows.hash_row(cells);
             }
             if let Some(cell) = values.get(currency) {
-                rows.take_currency(rows.lines, cell)?;
+                rows.note_currency(cell);
             }
             rows.table_row(rows.lines, &places, |index| &values[index])
         })?;
@@ -192,12 +193,6 @@ fn wanted(
         }
     }
     Ok(wanted)
-}
-
-/// The column of currencies that no flag selects.
-fn currencies(schema: &[ColumnDescPtr], names: &[String], rows: &Rows<'_>) -> Option<Wanted> {
-    let column = names.iter().position(|name| rows.has_currencies(name))?;
-    Wanted::stored(column, &schema[column])
 }
 
 /// Every column, for the hash of the rows.

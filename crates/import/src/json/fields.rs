@@ -129,7 +129,7 @@ impl Fields {
         if is_told && let Some(problem) = self.more.check(line, object, rows) {
             return rows.invalid(line, &problem);
         }
-        self.more.take_currency(line, object, rows)?;
+        self.more.note_currency(object, rows);
         if rows.searches_left > 0 {
             let mut others = paths(object);
             others.retain(|(name, _)| !rows.is_wanted(name));

@@ -67,21 +67,15 @@ impl More {
         None
     }
 
-    /// Reports the row's currency. Listing all fields is slow, so only the first rows are searched.
-    pub(super) fn take_currency(
-        &mut self,
-        line: u64,
-        object: &Members<'_>,
-        rows: &mut Rows<'_>,
-    ) -> Result<(), ReadError> {
+    /// Notes the row's currency. Listing all fields is slow, so only the first rows are searched.
+    pub(super) fn note_currency(&mut self, object: &Members<'_>, rows: &mut Rows<'_>) {
         if self.currency.is_none() && self.searched < SEARCHED_ROWS_MAX {
             self.searched += 1;
-            let mut names = paths(object).into_iter().map(|(name, _)| name);
-            self.currency = names.find(|name| rows.has_currencies(name));
+            let mut names = Vec::from_iter(paths(object).into_iter().map(|(name, _)| name));
+            self.currency = rows.currency_column(&names).map(|at| names.swap_remove(at));
         }
-        match &self.currency {
-            Some(name) => rows.take_currency(line, &find(object, name, Role::Dimension)),
-            None => Ok(()),
+        if let Some(name) = &self.currency {
+            rows.note_currency(&find(object, name, Role::Dimension));
         }
     }
 

@@ -60,8 +60,8 @@ pub(crate) struct Rows<'a> {
     pub unused_times: Option<String>,
     /// Whether the table has the header of one of Headcount's CSV exports.
     pub is_own_export: bool,
-    /// The latest cell of a column of currencies.
-    currency_cell: Vec<u8>,
+    /// [`Context::currency`] of the latest reading.
+    told_currency: Vec<u8>,
     survey: Survey,
     /// The rows that wait for the survey.
     backlog: Option<Backlog>,
@@ -95,7 +95,7 @@ impl<'a> Rows<'a> {
             searches_left: u8::from(options.time.is_none()) * SEARCHED_ROWS_MAX,
             unused_times: None,
             is_own_export: false,
-            currency_cell: Vec::new(),
+            told_currency: Vec::new(),
             survey: Survey::new(options),
             backlog: None,
             totals: Totals::new(options.meters()),
@@ -178,13 +178,14 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// Sets the format, and sends `Event::Detected` and the currency in the file's path.
+    /// Sets the format, notes a currency in the file's path, and sends `Event::Detected`.
     pub(crate) fn begin(&mut self, format: Format) -> Result<(), ReadError> {
         self.detected.format = format.name();
-        self.tell_detected()?;
-        let path = self.path;
-        let currency = path.all().find(|(name, _)| self.has_currencies(name));
-        currency.map_or(Ok(()), |(_, cell)| self.take_currency(1, &cell))
+        let (path, names) = (self.path, Vec::from_iter(self.path.names()));
+        if let Some(at) = self.currency_column(&names) {
+            self.note_currency(&path.value(names[at]));
+        }
+        self.tell_detected()
     }
 
     #[cold]

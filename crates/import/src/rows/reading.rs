@@ -79,6 +79,7 @@ impl Rows<'_> {
         for (text, named) in dimensions.iter().zip(&options.dimensions) {
             self.warn_of_dimension(line, &named.column, text)?;
         }
+        self.tell_currency(line)?;
         self.note_valid(line, tenant)?;
         let posted = std::mem::take(&mut self.context.posted);
         let mut reading = Reading {

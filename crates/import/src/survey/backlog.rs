@@ -33,6 +33,8 @@ pub(crate) struct Context {
     pub element: Option<u64>,
     /// A cell such as `Total`, in any column.
     pub label: Option<String>,
+    /// Its cell in a column of currencies that no flag selects.
+    pub currency: Vec<u8>,
     /// Whether the row is a CloudEvent that is read as a reading.
     pub is_cloud_event: bool,
     /// The `revision` field of a CloudEvent or of a `--readings` row.

@@ -83,7 +83,7 @@ impl Header {
             *first = first.trim_start_matches(BYTE_ORDER_MARK).to_owned();
         }
         let places = find_columns(&names, rows).map_err(|why| ReadError::Line(record.line, why))?;
-        let currency = names.iter().position(|name| rows.has_currencies(name));
+        let currency = rows.currency_column(&names);
         names.retain(|name| !name.is_empty());
         Ok(Self {
             currency,
@@ -220,7 +220,7 @@ impl Header {
             rows.find_label(record.cells());
         }
         if let Some(at) = self.currency {
-            rows.take_currency(line, &cell(at, Role::Dimension))?;
+            rows.note_currency(&cell(at, Role::Dimension));
         }
         if rows.searches_left > 0 {
             let others = (0..self.width).filter(|at| !self.places.cells.contains(at));

@@ -150,11 +150,21 @@ fn a_column_of_currencies_is_told_beside_money_unless_a_flag_selects_it() {
         "value=amount id=id,currency",
     ] {
         let told = events_of_file(table, &format!("for=t {words}"));
-        assert!(!told.concat().contains(" in "), "{words}: {told:?}");
+        assert!(!told.concat().contains(" in $"), "{words}: {told:?}");
     }
     let json = r#"{"id":"a","user":{"currency":"GBP"},"data":{"cost":1}}
         {"id":"b","user":{"currency":"GBP"},"data":{"cost":2,"currency_code":"EUR"}}"#;
     check(json, "for=t value=data.cost", &["a@t 1", "2 in €", "b@t 2"]);
+}
+
+#[test]
+fn only_the_billing_currency_of_rows_that_count_is_told() {
+    let table = "id;cost;Currency;BillingCurrency\na;1.250;EUR;USD\nb;;EUR;GBP\nc;2,5;EUR;Euro\n";
+    let told = events_of_file(table, "for=t value=cost null=");
+    let currencies = Vec::from_iter(told.iter().filter(|event| event.contains(" in ")));
+    assert_eq!(currencies, ["2 in $", "4 in EURO"]);
+    let told = events_of_file(table, "for=t value=cost null= by=Currency");
+    assert!(!told.concat().contains(" in "), "{told:?}");
 }
 
 #[test]
@@ -169,7 +179,7 @@ fn a_folder_may_name_the_currency() {
         file: None,
     };
     let told = events_of(input, found.first(), "for=t value=price");
-    assert_eq!(told, ["1 in JPY", "a@t 6"]);
+    assert_eq!(told, ["2 in JPY", "a@t 6"]);
 }
 
 #[test]

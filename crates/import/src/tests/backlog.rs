@@ -44,6 +44,7 @@ fn every_kind_of_value_and_context_comes_back_from_the_disk() {
     let context = |line: u64| match line % 2 {
         0 => Context::default(),
         _ => Context {
+            currency: b"EUR".to_vec(),
             element: Some(line),
             label: Some("Total \"é\"".into()),
             is_cloud_event: true,
