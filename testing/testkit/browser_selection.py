@@ -147,8 +147,8 @@ def a_choice_during_the_first_load_keeps_the_day(page: Page, url: str) -> None:
     with holding(page, "/meter") as wait_for_read:
         page.goto(f"{url}/#/tenants/acme?{DAYS}&meter=tokens&bar={THIRD[0]}")
         wait_for_read()
-        page.get_by_label("Measure").select_option("max")
-    expect(page.locator(".total")).to_have_text("20")
+        button(page, "Show").click()
+    expect(page.locator(".total")).to_have_text("30")
 
 
 def a_filtered_file_names_its_filter(page: Page, url: str) -> None:

@@ -122,7 +122,9 @@ export async function request(path, { limitMs = 35_000, headers, parse = JSON.pa
     throw new Failure(403, "A proxy refused the request", "It asks for a login of its own. Reload the page to enter it.");
   }
   // A proxy that finds its services by itself, such as Traefik, has no route while this one is down.
-  if (response.status === 404 && !body?.type) throw new Failure(0, "The service does not answer", "This page tries again.");
+  if (response.status === 404 && !body?.type) {
+    throw Object.assign(new Failure(404, "The service does not answer", "This page tries again."), { lacksRoute: true });
+  }
   if (response.status === 410 && body?.expired_before) {
     const expired = new Failure(410, "Readings of this period have expired", "Try again for the rest of the period.");
     throw Object.assign(expired, { expiredBefore: body.expired_before });
@@ -144,7 +146,7 @@ export async function read(path, signal, parse) {
 }
 
 /** Whether the same request may succeed later. */
-export const mayPass = ({ status }) => status >= 500 || [0, 408, 429].includes(status);
+export const mayPass = ({ status, lacksRoute = false }) => lacksRoute || status >= 500 || [0, 408, 429].includes(status);
 
 /** Whether the key of a session has a scope. A service without keys allows everything. */
 export const may = ({ key, scopes }, scope) => key == null || scopes.includes(scope) || scopes.includes("admin");
