@@ -30,6 +30,7 @@ mod full_disk;
 #[path = "../common/kinds.rs"]
 mod kinds;
 mod lagging;
+mod listing_commands;
 mod lock_owner;
 mod lost_corrections;
 mod operations;

@@ -63,7 +63,7 @@ pub enum ClientError {
     #[error("no response: {0}")]
     NoAnswer(String),
     /// 5xx, 429 or 408, from the coordinator or a proxy, or 409 while a tenant is being reopened.
-    /// The same request may succeed later.
+    /// Or 200, if the answer had to be exact and is not. The same request may succeed later.
     #[error("answered with {status}: {detail}")]
     Unavailable {
         /// The HTTP status.

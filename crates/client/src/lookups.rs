@@ -1,6 +1,6 @@
 //! Reads that cover many tenants, names or ids in one request.
 //!
-//! Invariant: these reads use strong consistency, so their answers are exact.
+//! Invariant: these reads return only exact answers.
 
 use serde::Deserialize;
 
@@ -9,13 +9,12 @@ use crate::route::Route;
 use crate::usage::USAGE_TIMEOUT;
 use crate::{ClientError, MeterNames, PublicClient, ReadError, ReadingLookup};
 
-const STRONG: (&str, &str) = ("consistency", "strong");
-
 #[derive(Deserialize)]
 struct AllMeters {
     meters: Vec<MeterNames>,
     #[serde(default)]
     truncated: bool,
+    exact: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -32,7 +31,7 @@ impl PublicClient {
         &self,
         prefix: &str,
     ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
-        self.names_at("meters", &[STRONG, ("prefix", prefix)]).await
+        self.names_at("meters", &[("prefix", prefix)]).await
     }
 
     /// Returns the meters of one tenant, by a strong read.
@@ -44,7 +43,7 @@ impl PublicClient {
         tenant: &str,
     ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
         let route = Route::meters(tenant)?;
-        self.names_at(&route.target, &[STRONG]).await
+        self.names_at(&route.target, &[]).await
     }
 
     async fn names_at(
@@ -52,12 +51,19 @@ impl PublicClient {
         target: &str,
         query: &[(&str, &str)],
     ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
-        let get = self.http.get(endpoint(&self.base, target)?).query(query);
-        let AllMeters { meters, truncated } = self.ask(get.timeout(USAGE_TIMEOUT)).await?;
-        if truncated {
-            Err(ReadError::Inexact(meters))
+        let get = self.http.get(endpoint(&self.base, target)?);
+        let get = get.query(&[("consistency", self.lookup_consistency)]);
+        let answer: AllMeters = self.ask(get.query(query).timeout(USAGE_TIMEOUT)).await?;
+        if answer.exact == Some(false) {
+            Err(ReadError::Request(ClientError::Unavailable {
+                status: 200,
+                detail: "the list of meters is not exact".to_owned(),
+                retry_after: None,
+            }))
+        } else if answer.truncated {
+            Err(ReadError::Inexact(answer.meters))
         } else {
-            Ok(meters)
+            Ok(answer.meters)
         }
     }
 
@@ -84,7 +90,7 @@ impl PublicClient {
         ids: &[&str],
         meters: &[&str],
     ) -> Result<Vec<ReadingLookup>, ClientError> {
-        let mut query = vec![STRONG, ("tenant", tenant)];
+        let mut query = vec![("consistency", "strong"), ("tenant", tenant)];
         query.extend(ids.iter().map(|id| ("id", *id)));
         query.extend(meters.iter().map(|meter| ("meter", *meter)));
         let get = self.http.get(endpoint(&self.base, "readings/by-id")?);

@@ -160,6 +160,8 @@ pub struct PublicClient {
     addresses: Addresses,
     /// Whether errors get the advice for commands, which read `HEADCOUNT_KEY`.
     pub(super) adds_remedy: bool,
+    /// The `consistency` of the reads of meter names and of the horizon.
+    pub(super) lookup_consistency: &'static str,
 }
 
 #[derive(Deserialize)]
@@ -262,6 +264,7 @@ impl PublicClient {
             authorization: None,
             addresses,
             adds_remedy: true,
+            lookup_consistency: "strong",
         })
     }
 
@@ -283,6 +286,17 @@ impl PublicClient {
             authorization: value,
             ..self
         })
+    }
+
+    /// Makes [`Self::all_meters`], [`Self::all_meters_of`] and [`Self::horizon`] use session reads,
+    /// which need one counter instead of a majority. A list of meters that is not exact is then
+    /// [`ClientError::Unavailable`].
+    #[must_use = "the original client is consumed"]
+    pub fn with_session_lookups(self) -> Self {
+        Self {
+            lookup_consistency: "session",
+            ..self
+        }
     }
 
     pub(super) async fn ask<T: DeserializeOwned>(

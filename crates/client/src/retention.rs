@@ -31,7 +31,8 @@ impl PublicClient {
     /// [`ClientError`].
     pub async fn horizon(&self) -> Result<Horizon, ClientError> {
         let get = self.http.get(endpoint(&self.base, PATH)?);
-        self.ask(get.query(&[("consistency", "strong")])).await
+        let query = [("consistency", self.lookup_consistency)];
+        self.ask(get.query(&query)).await
     }
 
     /// Permanently expires all tenants' readings dated before `before`: a time with an offset, or a

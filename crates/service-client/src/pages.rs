@@ -9,7 +9,7 @@ use headcount_client::{
     TenantsPage, TenantsParams,
 };
 
-use crate::service::ServiceClient;
+use crate::service::{INEXACT_STATUS, ServiceClient};
 
 /// The factor by which a page shrinks after a failure.
 const PAGE_DIVISOR: usize = 10;
@@ -29,6 +29,9 @@ pub trait List {
 
     /// `None` for the last page.
     fn next_cursor(page: &Self::Page) -> Option<&str>;
+
+    /// Whether the page includes everything that the read requires.
+    fn is_exact(page: &Self::Page) -> bool;
 }
 
 /// The `limit` of a list's requests, which shrinks if a page is too much for the service.
@@ -108,18 +111,30 @@ impl<L: List> Pages<'_, L> {
     }
 
     /// A scan of too many events is refused, so a smaller page is asked for at once. A page that
-    /// takes too much time or memory ends with 5xx, so the retry asks for a smaller one.
+    /// takes too much time or memory ends with 5xx or is not exact, so the retry asks for a smaller
+    /// one.
     async fn attempt(&self) -> Result<L::Page, ClientError> {
         let (api, cursor) = (&self.service.api, self.cursor.as_deref());
         loop {
             let limit = self.limit.load(Ordering::Relaxed);
             let error = match self.list.read(api, cursor, limit).await {
-                Ok(page) => return Ok(page),
+                Ok(page) => match self.service.check_exact(L::is_exact(&page)).await {
+                    Ok(()) => return Ok(page),
+                    Err(error) => error,
+                },
                 Err(error) => error,
             };
             let smaller = limit.div_ceil(PAGE_DIVISOR).max(self.size.min);
             let is_refused = error.is_scan_too_large() && smaller < limit;
-            if is_refused || matches!(error, ClientError::Unavailable { status: 500.., .. }) {
+            if is_refused
+                || matches!(
+                    error,
+                    ClientError::Unavailable {
+                        status: INEXACT_STATUS | 500..,
+                        ..
+                    }
+                )
+            {
                 self.limit.store(smaller, Ordering::Relaxed);
             }
             if !is_refused {
@@ -144,6 +159,10 @@ impl List for TenantsParams {
 
     fn next_cursor(page: &TenantsPage) -> Option<&str> {
         page.next_cursor.as_deref()
+    }
+
+    fn is_exact(page: &TenantsPage) -> bool {
+        page.exact
     }
 }
 
@@ -170,6 +189,10 @@ impl List for MeterList {
 
     fn next_cursor(page: &MeterPage) -> Option<&str> {
         page.next_cursor.as_deref()
+    }
+
+    fn is_exact(page: &MeterPage) -> bool {
+        page.exact
     }
 }
 
@@ -201,5 +224,9 @@ impl List for ReadingList {
 
     fn next_cursor(page: &ReadingsPage) -> Option<&str> {
         page.next_cursor.as_deref()
+    }
+
+    fn is_exact(page: &ReadingsPage) -> bool {
+        page.exact
     }
 }

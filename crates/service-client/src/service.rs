@@ -7,7 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use headcount_client::{ClientError, PublicClient, Retries};
+use headcount_client::{ClientError, HealthCheck, PublicClient, Retries};
+
+/// The status in the error about an inexact answer.
+pub(crate) const INEXACT_STATUS: u16 = 200;
 
 /// How long a request is retried.
 #[derive(Debug, Clone, Copy)]
@@ -33,6 +36,7 @@ impl RetryLimits {
 pub struct ServiceClient {
     /// Sends single requests.
     pub api: PublicClient,
+    requires_exact: bool,
     shared: Arc<Shared>,
 }
 
@@ -60,7 +64,42 @@ impl ServiceClient {
             waiting: AtomicUsize::new(0),
             waits: AtomicUsize::new(0),
         });
-        Self { api, shared }
+        Self {
+            api,
+            requires_exact: false,
+            shared,
+        }
+    }
+
+    /// Makes an inexact page a failure that is retried, like the 503 of a strong read.
+    #[must_use = "the original handle is consumed"]
+    pub fn requiring_exact(self) -> Self {
+        Self {
+            requires_exact: true,
+            ..self
+        }
+    }
+
+    /// Checks the field `exact` of an answer. Pages are checked without a call.
+    ///
+    /// # Errors
+    /// A retryable error with the cause, if the answer is not exact although that is
+    /// [required](Self::requiring_exact).
+    pub async fn check_exact(&self, is_exact: bool) -> Result<(), ClientError> {
+        if is_exact || !self.requires_exact {
+            return Ok(());
+        }
+        let detail = match self.api.health(HealthCheck::ReadyForReads).await {
+            Err(ClientError::Unavailable { detail, .. }) => {
+                format!("the result is not exact: {}", detail.trim_end_matches('.'))
+            }
+            _ => "the result is not exact".to_owned(),
+        };
+        Err(ClientError::Unavailable {
+            status: INEXACT_STATUS,
+            detail,
+            retry_after: None,
+        })
     }
 
     /// Sends a request until it succeeds.

@@ -4,15 +4,22 @@
 
 use headcount_client::ClientError;
 
+use crate::service::INEXACT_STATUS;
+
 /// The most names in a message.
 const NAMES_MAX: usize = 20;
 
 /// Advice to append to a retryable error's message; empty for other errors.
 pub fn remedy(error: &ClientError) -> &'static str {
-    if error.is_retryable() {
-        "; check --url and `headcount status`, then run the command again"
-    } else {
-        ""
+    match error {
+        ClientError::Unavailable {
+            status: INEXACT_STATUS,
+            ..
+        } => "; see `headcount status`, or print the inexact result with --consistency session",
+        _ if error.is_retryable() => {
+            "; check --url and `headcount status`, then run the command again"
+        }
+        _ => "",
     }
 }
 

@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use clap::{Args, ValueEnum};
 use headcount_loadgen::BenchOptions;
 
+use super::consistency::ConsistencyArgs;
 use super::retry::RetryArgs;
 use headcount_net::SocketAddress;
 
@@ -83,14 +84,12 @@ pub(crate) struct CountArgs {
     /// Print one JSON object, as the API returns it.
     #[arg(long)]
     pub json: bool,
-    /// Tenants whose counts to print. A count that is not exact is marked in the output.
+    /// Tenants whose counts to print.
     #[arg(value_name = "TENANT", required = true)]
     pub tenants: Vec<String>,
-    /// How to read: session (exact, or marked; the default), strong (exact, or an error) or
-    /// eventual (no guarantee, no waiting). Except with eventual, the exit status is 1 if the
-    /// result is not exact.
-    #[arg(long, value_name = "LEVEL", value_parser = ["session", "strong", "eventual"])]
-    pub consistency: Option<String>,
+    /// How to read.
+    #[command(flatten)]
+    pub consistency: ConsistencyArgs,
     /// Wait until the counts include a post: pass the token from that post's response. Separate
     /// several tokens with commas.
     #[arg(long, value_name = "TOKEN")]

@@ -1,4 +1,4 @@
-//! How a command that prints a list ends: `tenants`, `export`, `usage`, `cohorts` and `readings`.
+//! How a command that prints counts, usage or readings ends.
 //!
 //! Invariant: a list that is incomplete, or less exact than asked for, ends in an error.
 
@@ -8,6 +8,7 @@ use headcount_client::ClientError;
 use headcount_model::plural::counted;
 use thiserror::Error;
 
+use super::consistency::ConsistencyArgs;
 use super::retry::remedy;
 
 /// Why a list failed, or is incomplete or inexact.
@@ -70,12 +71,12 @@ impl Listing {
         }
     }
 
-    /// Checks that a complete list is as exact as `consistency` asks, by the rule of `count`.
-    pub(crate) fn verdict(&self, consistency: &str) -> Result<(), ListError> {
+    /// Checks that a complete list is as exact as `consistency` asks.
+    pub(crate) fn verdict(&self, consistency: &ConsistencyArgs) -> Result<(), ListError> {
         let missing = Vec::from_iter(&self.missing_partitions);
         let why = if !missing.is_empty() {
             &format!("it lacks the partitions {missing:?}")
-        } else if self.is_exact || consistency == "eventual" {
+        } else if self.is_exact || consistency.level() == "eventual" {
             return Ok(());
         } else {
             self.wording.doubt

@@ -4,6 +4,7 @@
 
 pub(crate) mod client_args;
 pub(crate) mod connect;
+pub(crate) mod consistency;
 pub(crate) mod known_names;
 pub(crate) mod listing;
 pub(crate) mod meter_hint;

@@ -10,6 +10,7 @@ use indicatif::{HumanCount, ProgressBar, ProgressState, ProgressStyle};
 
 use super::listing::ListFormat;
 use crate::cli::client::connect::connect;
+use crate::cli::client::consistency::ConsistencyArgs;
 use crate::cli::client::listing::{ListError, Listing, Wording};
 use crate::cli::client::meter_hint::MeterHint;
 use crate::cli::client::retry::{RetryArgs, warn};
@@ -35,12 +36,9 @@ pub(crate) struct ListArgs {
     /// List only tenants whose names begin with this text.
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     pub prefix: Option<String>,
-    /// How to read: strong (exact, or an error), session (exact, or marked) or eventual (no
-    /// guarantee, no waiting). Except with eventual, the exit status is 1 if the result is not
-    /// exact.
-    #[arg(long, value_name = "LEVEL", default_value = "strong")]
-    #[arg(value_parser = ["session", "strong", "eventual"])]
-    pub consistency: String,
+    /// How to read.
+    #[command(flatten)]
+    pub consistency: ConsistencyArgs,
     /// Wait until the counts include a post: pass the token from that post's response.
     #[arg(long, value_name = "TOKEN")]
     pub after: Option<String>,
@@ -58,12 +56,13 @@ impl ListArgs {
     ) -> Result<ServiceClient, ClientError> {
         let progress = progress.clone();
         let tell = move |text: &str| progress.suspend(|| warn(text, json));
-        connect(&self.node, &self.key, self.retry.retry_for_s, tell)
+        let service = connect(&self.node, &self.key, self.retry.retry_for_s, tell)?;
+        Ok(self.consistency.applied_to(service))
     }
 
     /// The pages of the selected tenants.
     pub(crate) fn tenants<'a>(&self, service: &'a ServiceClient) -> Pages<'a, TenantsParams> {
-        let mut params = TenantsParams::default().consistency(&self.consistency);
+        let mut params = TenantsParams::default().consistency(self.consistency.level());
         params = self.prefix.iter().fold(params, TenantsParams::prefix);
         params = self.after.iter().fold(params, TenantsParams::after);
         service.pages(params, PAGE_SIZE)

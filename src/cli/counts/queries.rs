@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::cli::client::connect::{connect, public_client};
+use crate::cli::client::listing::{ListError, Listing, Wording};
 use crate::cli::client::meter_hint::MeterHint;
 use crate::cli::client::retry::warn;
 use crate::cli::output::print::{print, print_json};
@@ -42,18 +43,18 @@ struct Row {
     erased: bool,
 }
 
-/// Prints the counts of tenants. Returns whether the output was written and the counts meet the
-/// requested consistency.
+const WORDING: Wording = Wording {
+    whole: "result",
+    row: "count",
+    doubt: "counts may be outdated",
+};
+
+/// Prints the counts of tenants. Returns whether they were written.
 ///
 /// # Errors
-/// The coordinator does not return the counts.
-pub(crate) async fn count(args: CountArgs) -> Result<bool, ClientError> {
-    let may_be_inexact = args.consistency.as_deref() == Some("eventual");
-    let mut params = CountsParams::new(&args.tenants);
-    params = args
-        .consistency
-        .iter()
-        .fold(params, CountsParams::consistency);
+/// The counts cannot be read, or are less exact than requested.
+pub(crate) async fn count(args: CountArgs) -> Result<bool, ListError> {
+    let mut params = CountsParams::new(&args.tenants).consistency(args.consistency.level());
     params = args.after.iter().fold(params, CountsParams::after);
     // Scripts rely on a failure being one line.
     let tell = move |text: &str| {
@@ -62,25 +63,23 @@ pub(crate) async fn count(args: CountArgs) -> Result<bool, ClientError> {
         }
     };
     let service = connect(&args.node, &args.key, args.retry.retry_for_s, tell)?;
-    let mut counts = service.retried(|| service.api.counts_with(&params)).await?;
-    let is_exact = |counts: &[(TenantCount, bool)]| counts.iter().all(|(row, _)| row.exact);
-    if !may_be_inexact && !is_exact(&counts) {
-        // A strong read is exact or fails with the cause, so the usual retries apply to it.
-        let strong = params.clone().consistency("strong");
-        match service.retried(|| service.api.counts_with(&strong)).await {
-            Ok(again) => counts = again,
-            Err(error) => warn(&format!("the counts are not exact: {error}"), args.json),
-        }
+    let service = args.consistency.applied_to(service);
+    let read = || async {
+        let counts = service.api.counts_with(&params).await?;
+        let is_exact = counts.iter().all(|(row, _)| row.exact);
+        service.check_exact(is_exact).await.map(|()| counts)
+    };
+    let counts = service.retried(read).await?;
+    let mut listing = Listing::new(WORDING);
+    for (row, _) in &counts {
+        listing.add_page(row.exact, &row.missing_partitions);
     }
-    let exact = is_exact(&counts);
-    let is_whole = counts
-        .iter()
-        .all(|(row, _)| row.missing_partitions.is_empty());
-    let is_as_asked = is_whole && (exact || may_be_inexact);
     if args.json {
         let row = |(count, erased)| Row { count, erased };
         let counts = counts.into_iter().map(row).collect();
-        return Ok(print_json(&Counts { counts, exact }) && is_as_asked);
+        let exact = listing.is_exact;
+        let is_written = print_json(&Counts { counts, exact });
+        return listing.verdict(&args.consistency).map(|()| is_written);
     }
     let mut text = String::new();
     let mut empty = Vec::new();
@@ -98,7 +97,7 @@ pub(crate) async fn count(args: CountArgs) -> Result<bool, ClientError> {
     if let Some(hint) = meters.for_tenants(&empty).await {
         warn(&hint, false);
     }
-    Ok(is_as_asked)
+    listing.verdict(&args.consistency).map(|()| true)
 }
 
 /// The suffix that marks an inexact count; empty for an exact count.

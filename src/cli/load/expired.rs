@@ -36,6 +36,7 @@ impl ExpiredRows {
     /// The service's horizon, or `None` if unavailable: the API key may lack the read scope.
     pub(super) async fn horizon(&self, client: &PublicClient) -> Option<Horizon> {
         let read = async || {
+            let client = client.clone().with_session_lookups();
             let answer = in_time(client.horizon()).await.ok()?;
             let ms = match answer.exact.then_some(answer.expired_before)? {
                 Some(text) => text.parse::<Timestamp>().ok()?.as_millisecond(),

@@ -148,7 +148,6 @@ impl Sample {
         let options = Options {
             key: Some(args.key.key.clone()),
             retry_for: Duration::ZERO,
-            strong: true,
             ..Options::default()
         };
         let mut compared = Compared {

@@ -90,7 +90,7 @@ impl ReadingsArgs {
     /// The parameters of each tenant's list.
     pub(super) fn params(&self) -> ReadingsParams {
         let zone = self.tz.iter().filter_map(TimeZone::iana_name);
-        let mut params = ReadingsParams::default().consistency(&self.list.consistency);
+        let mut params = ReadingsParams::default().consistency(self.list.consistency.level());
         params = self.list.after.iter().fold(params, ReadingsParams::after);
         params = self.from.iter().fold(params, ReadingsParams::start);
         params = self.to.iter().fold(params, ReadingsParams::to);

@@ -307,7 +307,7 @@ impl UsageArgs {
         let mut params = self.period.params(now).measure(&self.measure);
         params = self.window.into_iter().fold(params, UsageParams::window);
         params = self.list.after.iter().fold(params, UsageParams::after);
-        params.consistency(&self.list.consistency)
+        params.consistency(self.list.consistency.level())
     }
 }
 

@@ -38,11 +38,21 @@ pub(crate) async fn cohorts(args: &CohortsArgs) -> Result<bool, ListError> {
         args.retry.retry_for_s,
         warner(args.json),
     )?;
+    let service = args.consistency.applied_to(service);
     let now = Timestamp::now();
-    let params = args.period.params(now).consistency(&args.consistency);
+    let params = args
+        .period
+        .params(now)
+        .consistency(args.consistency.level());
     let params = args.after.iter().fold(params, UsageParams::after);
     let tell = warner(args.json);
-    let read = || service.api.cohorts_with(args.tenant.as_str(), &params);
+    let read = || async {
+        let answer = service
+            .api
+            .cohorts_with(args.tenant.as_str(), &params)
+            .await?;
+        service.check_exact(answer.exact).await.map(|()| answer)
+    };
     let answer = service.retried(read).await?;
     answer.warnings.iter().for_each(|warning| tell(warning));
     let terminal = std::io::stdout().is_terminal();

@@ -6,6 +6,7 @@ use clap::{Args, ValueEnum};
 use headcount_model::TenantName;
 
 use super::args::{PeriodArgs, steps};
+use crate::cli::client::consistency::ConsistencyArgs;
 use crate::cli::{KeyArgs, RetryArgs, UrlArgs};
 
 /// The arguments of `headcount cohorts`.
@@ -20,12 +21,9 @@ pub(crate) struct CohortsArgs {
     /// The API key.
     #[command(flatten)]
     pub key: KeyArgs,
-    /// How to read: strong (exact, or an error), session (exact, or marked) or eventual (no
-    /// guarantee, no waiting). Except with eventual, the exit status is 1 if the result is not
-    /// exact.
-    #[arg(long, value_name = "LEVEL", default_value = "strong")]
-    #[arg(value_parser = ["session", "strong", "eventual"])]
-    pub consistency: String,
+    /// How to read.
+    #[command(flatten)]
+    pub consistency: ConsistencyArgs,
     /// Wait until the counts include a post: pass the token from that post's response.
     #[arg(long, value_name = "TOKEN")]
     pub after: Option<String>,

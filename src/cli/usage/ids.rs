@@ -70,6 +70,10 @@ impl List for IdReport<'_> {
     fn next_cursor(page: &UsagePage) -> Option<&str> {
         page.next_cursor.as_deref()
     }
+
+    fn is_exact(page: &UsagePage) -> bool {
+        page.exact
+    }
 }
 
 impl Report for IdReport<'_> {

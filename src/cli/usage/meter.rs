@@ -116,6 +116,10 @@ impl List for MeterReport<'_> {
     fn next_cursor(page: &MeterPage) -> Option<&str> {
         page.next_cursor.as_deref()
     }
+
+    fn is_exact(page: &MeterPage) -> bool {
+        page.exact
+    }
 }
 
 impl Report for MeterReport<'_> {

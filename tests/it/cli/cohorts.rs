@@ -59,13 +59,15 @@ fn inexact_cohorts_are_marked_and_fail() {
     answer["missing_partitions"] = json!([3]);
     answers.extend([problem(503), (200, answer), problem(404)]);
     let (url, targets) = scripted(answers);
-    assert!(failure(&url, "cohorts a --after t", "is not exact").contains("UTC, not exact\n"));
+    let table = "cohorts a --after t --consistency session";
+    assert!(failure(&url, table, "is not exact").contains("UTC, not exact\n"));
     assert!(
         targets
             .try_iter()
             .any(|target| target.ends_with("&after=t"))
     );
-    assert!(failure(&url, "cohorts a --format csv", "is not exact").ends_with(",2,false\n"));
+    let csv = "cohorts a --format csv --consistency session";
+    assert!(failure(&url, csv, "is not exact").ends_with(",2,false\n"));
     let eventual = "cohorts a --consistency eventual";
     assert!(output(&url, eventual).contains("not exact"));
     failure(&url, eventual, "the partitions [3]");

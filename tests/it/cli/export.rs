@@ -194,11 +194,18 @@ fn a_key_lists_what_it_allows() {
 fn one_page_that_is_not_exact_fails_the_list() {
     let url = || scripted(vec![page("a", false, true), page("b", true, false)]).0;
     let csv = "tenant,count\na,2\nb,2\n";
-    assert_eq!(failure(&url(), "export", "not exact"), csv);
+    assert_eq!(
+        failure(&url(), "export --consistency session", "not exact"),
+        csv
+    );
     assert_eq!(output(&url(), "export --consistency eventual"), csv);
-    let text = failure(&url(), "tenants", "not exact");
+    let text = failure(&url(), "tenants --consistency session", "not exact");
     assert_eq!(text, "a\t2\tnot exact\nb\t2\n");
-    let object = failure(&url(), "tenants --json", "{\"error\":");
+    let object = failure(
+        &url(),
+        "tenants --json --consistency session",
+        "{\"error\":",
+    );
     assert_eq!(parsed(&object)["exact"], false);
     let partial = json!({"tenants": [], "exact": false, "missing_partitions": [3]});
     let (url, _) = scripted(vec![(200, partial)]);
@@ -206,23 +213,31 @@ fn one_page_that_is_not_exact_fails_the_list() {
 }
 
 #[test]
-fn commands_that_list_or_act_read_strongly_and_fail_with_the_cause() {
-    for command in [
-        "export",
-        "tenants",
-        "usage",
-        "usage a",
-        "cohorts a",
-        "readings",
-        "readings a",
-        "erase --prefix a --yes",
+fn only_commands_that_act_read_strongly_by_default() {
+    for (command, level) in [
+        ("count a", "session"),
+        ("export", "session"),
+        ("tenants", "session"),
+        ("usage", "session"),
+        ("usage a", "session"),
+        ("usage a --meter m --by d", "session"),
+        ("usage a --meter m --by d --consistency strong", "strong"),
+        ("cohorts a", "session"),
+        ("readings", "session"),
+        ("readings a", "session"),
+        ("erase --prefix a --yes", "strong"),
     ] {
-        let (url, targets) = scripted(vec![problem(503)]);
+        let (url, targets) = scripted(vec![problem(503); 2]);
         let printed = failure(&url, &format!("{command} --retry-for-s 0"), "503");
         let target = targets.recv().expect("a request");
-        assert!(target.contains("consistency=strong"), "{command}: {target}");
+        let expected = format!("consistency={level}");
+        assert!(target.contains(&expected), "{command}: {target}");
         assert_eq!(printed, "", "{command}");
     }
+}
+
+fn not_ready() -> (u16, Value) {
+    (503, json!({"detail": "The broker cannot be reached."}))
 }
 
 #[test]
@@ -231,12 +246,39 @@ fn an_inexact_count_is_retried_and_then_fails_with_the_cause() {
         let counts = json!([{"tenant": "a", "count": count}]);
         (200, json!({"counts": counts, "exact": exact}))
     };
-    let (url, _) = scripted(vec![counts(6, false), problem(503), counts(7, true)]);
+    let (url, _) = scripted(vec![counts(6, false), not_ready(), counts(7, true)]);
     assert_eq!(output(&url, "count a"), "a\t7\n");
-    let (url, _) = scripted(vec![counts(6, false), problem(503)]);
-    let cause = "not exact: answered with 503";
-    let printed = failure(&url, "count a --retry-for-s 0", cause);
-    assert_eq!(printed, "a\t6\tnot exact\n");
+    let (url, _) = scripted(vec![counts(6, false), not_ready()]);
+    let cause = "not exact: The broker cannot be reached; see";
+    assert_eq!(failure(&url, "count a --retry-for-s 0", cause), "");
+}
+
+#[test]
+fn an_inexact_page_is_retried_with_pauses_and_never_printed() {
+    let (first, inexact) = (page("a", true, true), page("b", false, false));
+    let outage = [inexact, not_ready()].into_iter().cycle();
+    let answers = |failures: usize| {
+        let outage = outage.clone().take(2 * failures);
+        let answers = std::iter::once(first.clone()).chain(outage);
+        answers.chain([page("c", true, false)]).collect()
+    };
+    let (url, _) = scripted(answers(2));
+    assert_eq!(output(&url, "export"), "tenant,count\na,2\nc,2\n");
+    let (url, _) = scripted(answers(10));
+    let rows = failure(&url, "export --retry-for-s 1", "incomplete after 1 ");
+    assert_eq!(rows, "tenant,count\na,2\n");
+}
+
+/// The list may lack the dimension that marks estimates.
+#[test]
+fn an_inexact_list_of_meters_does_not_let_estimates_into_a_sum() {
+    for exact in [true, false] {
+        let meters = json!({"meters": [{"meter": "m", "dimensions": ["d"]}], "exact": exact});
+        let (url, targets) = scripted(vec![(200, meters), problem(403)]);
+        failure(&url, "usage a --meter m --by d", "403");
+        let read = targets.try_iter().last().expect("a request");
+        assert_eq!(read.contains("where="), !exact, "{read}");
+    }
 }
 
 #[test]
@@ -246,7 +288,7 @@ fn pages_are_retried_and_shrink() {
     assert_eq!(output(&url, "export --after T"), "tenant,count\na,2\nb,2\n");
     let next = "cursor=a&limit=1000";
     let expected = ["limit=10000", "limit=1000", next, next];
-    let expected = expected.map(|query| format!("/tenants?{query}&consistency=strong&after=T"));
+    let expected = expected.map(|query| format!("/tenants?{query}&consistency=session&after=T"));
     assert_eq!(targets.try_iter().collect::<Vec<_>>(), expected);
 }
 

@@ -142,7 +142,11 @@ fn incomplete_and_inexact_lists_fail_and_an_outage_is_retried() {
         (problem(403), "incomplete after 1 reading:"),
     ] {
         let (url, _) = scripted(vec![first.clone(), second]);
-        failure(&url, "readings a --format ndjson", why);
+        failure(
+            &url,
+            "readings a --format ndjson --consistency session",
+            why,
+        );
     }
     let empty = page(json!({"readings": [], "next_cursor": "y"}));
     let (url, targets) = scripted(vec![first, problem(503), empty, page(json!({}))]);
@@ -150,14 +154,14 @@ fn incomplete_and_inexact_lists_fail_and_an_outage_is_retried() {
     assert_eq!(output(&url, "readings a --format ndjson"), line.repeat(2));
     let last = targets.try_iter().last().expect("a request");
     assert!(
-        last.ends_with("limit=10000&consistency=strong&cursor=y"),
+        last.ends_with("limit=10000&consistency=session&cursor=y"),
         "{last}"
     );
     let tenants = json!({"tenants": [], "exact": false});
     let (url, _) = scripted(vec![problem(404), (200, tenants)]);
     let hidden = "a proxy hides the path";
     assert_eq!(failure(&url, "readings a --format csv", hidden), "");
-    failure(&url, "readings", "is not exact");
+    failure(&url, "readings --retry-for-s 0", "is not exact");
 }
 
 #[test]

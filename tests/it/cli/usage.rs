@@ -178,7 +178,11 @@ fn inexact_or_incomplete_usage_is_marked_and_fails() {
         ("--json", "\"exact\":true}],\"exact\":false}\n"),
     ] {
         let (url, _) = scripted(vec![page("a", false, true), page("b", true, false)]);
-        let printed = failure(&url, &format!("usage {flag}"), "is not exact");
+        let printed = failure(
+            &url,
+            &format!("usage {flag} --consistency session"),
+            "is not exact",
+        );
         assert!(printed.contains(mark), "{printed}");
     }
     let mut partial = page("a", false, false);

@@ -145,7 +145,8 @@ fn mistakes_and_incomplete_answers_fail() {
         (problem(403), "incomplete after 1 tenant:"),
     ] {
         let (url, _) = scripted(vec![problem(404), first.clone(), second]);
-        let printed = failure(&url, "usage --meter m --by d --format ndjson", why);
+        let command = "usage --meter m --by d --format ndjson --consistency session";
+        let printed = failure(&url, command, why);
         assert!(!printed.contains("\"exact\":true"), "{printed}");
     }
     let (url, _) = scripted(vec![problem(404)]);
