@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any, Callable
 
 from kubelet import Image, Kubelet, Pod
+from placement import assert_spread, check_placement
 from servers import TIMEOUT_S, ControlPlane, shell, start_broker, wait_for
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -85,6 +86,8 @@ class Scenario:
     def wait_until_ready(self) -> None:
         expected = [True] * (5 if self.is_cluster else 1)
         wait_for("ready pods", lambda: [pod.is_ready for pod in list(self.kubelet.pods.values())] == expected)
+        if self.is_cluster:
+            assert_spread(self.api, counters=[2, 1], coordinators=[1, 1])
 
     def wait_for_exact_reads(self) -> None:
         """A coordinator's pod is ready once it takes posts. Its startup read may succeed only at the next attempt."""
@@ -118,9 +121,8 @@ class Scenario:
             eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod.name}}
             return self.api.namespaced("POST", f"pods/{pod.name}/eviction", eviction)
 
-        for service, hosts in [("counters", 3), ("headcount", 2)]:
+        for service in ["counters", "headcount"]:
             pods = self.pods(service)
-            assert len({pod.spec["nodeName"] for pod in pods}) == hosts, f"pods of {service} share a host"
             shell("kubectl wait pdb --all --for jsonpath={.status.disruptionsAllowed}=1 --timeout 2m")
             evict(pods[0])
             assert_refused(429, "disruption budget", evict, pods[1])
@@ -231,6 +233,11 @@ def main() -> None:
         Path("amqp-url").write_text(start_broker(directory) + "\n")
     image = Image(directory / "image", program, (ROOT / "Dockerfile").read_text())
     kubelet = Kubelet(ControlPlane(directory), image, directory)
+    if kind == "cluster":
+        # The scenario then runs on the two hosts that this leaves.
+        exit_on_failure(lambda: check_placement(kubelet), directory)
+    else:
+        kubelet.add_host("large")
     threading.Thread(target=exit_on_failure, args=(kubelet.run, directory), daemon=True).start()
     exit_on_failure(Scenario(kind, kubelet).run, directory)
     print(f"{kind}: passed")

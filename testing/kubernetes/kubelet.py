@@ -1,4 +1,4 @@
-"""A stand-in for three kubelets, a volume provisioner and cluster DNS. It runs scheduled pods as processes.
+"""A stand-in for the kubelets, a volume provisioner and cluster DNS. It runs scheduled pods as processes.
 
 Invariant: a process gets only what its pod and the Dockerfile specify, except that it listens on its own loopback
 address. Nothing is restarted: a process that fails, or outlives its grace period, fails the test.
@@ -188,11 +188,15 @@ class Kubelet:
         self.directory, self.volumes = directory / "pods", directory / "volumes"
         self.pods: dict[str, Pod] = {}
         self.addresses = iter(ipaddress.ip_network("127.0.1.0/24").hosts())
+        # Many clusters have such a host, which must not count as one that lacks a pod.
+        self.add_host("control-plane", {"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"})
+
+    def add_host(self, name: str, *taints: dict[str, str]) -> None:
         # The scheduler would put all pods on the large host if nothing kept them apart.
-        for name, cores in [("large", 1000), ("small-1", 2), ("small-2", 2)]:
-            metadata = {"name": name, "labels": {"kubernetes.io/hostname": name}}
-            capacity = {"cpu": str(cores), "memory": f"{3 * cores}Gi", "pods": "100"}
-            api.request("POST", "nodes", {"metadata": metadata, "status": {"capacity": capacity}})
+        cores = 1000 if name == "large" else 3
+        metadata = {"name": name, "labels": {"kubernetes.io/hostname": name}}
+        status = {"capacity": {"cpu": str(cores), "memory": f"{3 * cores}Gi", "pods": "100"}}
+        self.api.request("POST", "nodes", {"metadata": metadata, "spec": {"taints": taints}, "status": status})
 
     def endpoints(self, service: Any) -> list[Pod]:
         spec = service["spec"]

@@ -6,7 +6,7 @@ spec:
   replicas: 2
   minReadySeconds: 5
   strategy:
-    # The additional pod needs a third host.
+    # The additional pod may share a host with an old one, so the hosts need room for it.
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   selector:
     matchLabels: {app.kubernetes.io/component: api}
@@ -27,13 +27,19 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {app.kubernetes.io/component: api}
       topologySpreadConstraints:
+        # A host gets a second coordinator only if every usable host has one.
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          # With 2, a coordinator waits for a host of its own instead, also during a drain.
+          minDomains: 1
+          # Otherwise a tainted host, such as that of the control plane, would count as usable.
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels: {app.kubernetes.io/component: api}
+          # If old pods counted, an update could leave both new pods on one host.
+          matchLabelKeys: [pod-template-hash]
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
