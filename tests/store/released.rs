@@ -291,12 +291,22 @@ fn a_snapshot_has_its_horizon_and_a_queued_batch_raises_it() {
 
 #[test]
 fn a_batch_of_0_10_adds_and_corrects_the_readings_of_its_snapshot() {
+    assert_batch_continues_snapshot("e70b870a", "open");
+}
+
+#[test]
+fn a_batch_of_0_11_adds_and_corrects_the_readings_of_its_snapshot() {
+    assert_batch_continues_snapshot("8ed20c3e", "00000000-0000-4000-8000-000000000001");
+}
+
+/// `reservation` is the id of the open reservation of `acme`.
+fn assert_batch_continues_snapshot(release: &str, reservation: &str) {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut store = ingested(dir.path(), "../e70b870a/snapshot.bin");
+    let mut store = ingested(dir.path(), &format!("../{release}/snapshot.bin"));
     assert_eq!(count(&store.reader(), "asd"), 35);
     assert_eq!(list(&store, "busy").len(), 1_440);
 
-    let released = bytes("../e70b870a/batch.bin");
+    let released = bytes(&format!("../{release}/batch.bin"));
     let batch = decode(&released).expect("decoded");
     assert!(encode(&batch) == released, "the bytes of a batch");
     let (cost, mut ids) = cost_and_ids(&mut store, &batch);
@@ -304,7 +314,9 @@ fn a_batch_of_0_10_adds_and_corrects_the_readings_of_its_snapshot() {
     ids.sort();
     ids.dedup();
     let numbers = (100..105).chain(110..=160).map(|id| id.to_string().into());
-    assert_eq!(ids, Vec::from_iter(numbers.chain(["open".into()])));
+    let mut expected = Vec::<Box<str>>::from_iter(numbers.chain([reservation.into()]));
+    expected.sort();
+    assert_eq!(ids, expected);
     assert_eq!(
         recount(&store.reader()).expect("recounted").differences,
         vec![]

@@ -24,7 +24,8 @@ fn read(release: &str, name: &str) -> String {
     std::fs::read_to_string(fixture(release, name)).expect("a fixture")
 }
 
-async fn fill_broker(cluster: &Cluster, release: &str) {
+/// Declares all that the broker had, and publishes the messages of the queues that `is_kept`.
+async fn fill_broker(cluster: &Cluster, release: &str, is_kept: fn(&str) -> bool) {
     let definitions = read(release, "definitions.json").replace("VHOST", cluster.vhost.name());
     let definitions = BASE64.encode(definitions.as_bytes());
     let import = format!(r#"ok = rabbit_definitions:import_raw(base64:decode("{definitions}"))"#);
@@ -39,6 +40,9 @@ async fn fill_broker(cluster: &Cluster, release: &str) {
         .unwrap();
     for line in read(release, "messages.txt").lines() {
         let (queue, body) = line.split_once(' ').unwrap();
+        if !is_kept(queue) {
+            continue;
+        }
         let body = BASE64.decode(body.as_bytes()).unwrap();
         let (options, properties) = (BasicPublishOptions::default(), BasicProperties::default());
         let sent = channel.basic_publish("".into(), queue.into(), options, &body, properties);
@@ -48,8 +52,13 @@ async fn fill_broker(cluster: &Cluster, release: &str) {
 
 /// Starts this release on what `release` left.
 async fn resume(release: &str) -> Cluster {
+    resume_with_queues(release, |_| true).await
+}
+
+/// The same after a purge of all queues except those that `is_kept`.
+async fn resume_with_queues(release: &str, is_kept: fn(&str) -> bool) -> Cluster {
     let mut cluster = Cluster::prepare(Setup::new().counters(&["c1"]).partitions(2, 1));
-    fill_broker(&cluster, release).await;
+    fill_broker(&cluster, release, is_kept).await;
     Cluster::copy_dir(&fixture(release, "c1"), &cluster.data_dir("c1"));
     cluster.start_coordinators();
     cluster.start_counters();
@@ -82,12 +91,48 @@ async fn a_counter_of_0_7_resumes_with_its_queued_batches() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_of_0_10_resumes_with_its_queued_batches() {
-    let mut cluster = resume("e70b870a").await;
+    resume_and_spend("e70b870a").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_counter_of_0_11_resumes_with_its_queued_batches_and_a_pledged_spend() {
+    let mut cluster = resume_and_spend("8ed20c3e").await;
+    for (tenant, filter, total) in [
+        ("acme", "&where=headcount_reserved:true", "4000"),
+        ("umbrella", "&where=headcount_reserved:true", "2000"),
+        // Two estimates are in the counter's journal, and their settlements in the queue.
+        ("umbrella", "", "3550"),
+        // Only the journal of the spend lock has this reading.
+        ("wayne", "", "7"),
+    ] {
+        let query = format!("from=2025-05-02&to=2025-06-01&consistency=strong{filter}");
+        let path = format!("/items/{tenant}/meters/tokens?{query}");
+        let answer = cluster.get(0, &path).await.json;
+        let found = json!([answer["total"], answer["exact"]]);
+        assert_eq!(found, json!([total, true]), "{path}: {answer}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sentinels_of_0_11_reveal_a_purge_of_its_queued_batches() {
+    let mut cluster = resume_with_queues("8ed20c3e", |queue| !queue.contains(".items.")).await;
+    wait::until("a hole in each partition", async || {
+        let counters = cluster.counters(0).await?;
+        let holes = Vec::from_iter(counters.values().map(|it| &it["position"]["holes"]));
+        (holes == [1, 1]).ok_or(format!("{counters:?}"))
+    })
+    .await;
+    cluster.shows_nothing_exactly("asd", 500).await;
+}
+
+/// Asserts the contents that the fixtures since 0.10 share, and takes over the spend lock.
+async fn resume_and_spend(release: &str) -> Cluster {
+    let mut cluster = resume(release).await;
     for (tenant, count) in [("asd", 40), ("left", 0)] {
         let counted = cluster.exact_count(0, tenant, "consistency=strong").await;
         assert_eq!(counted, count, "{tenant}");
     }
-    let after = read("e70b870a", "token.txt");
+    let after = read(release, "token.txt");
     let period = format!("from=2025-05-02&to=2025-06-01&after={}", after.trim());
     for (tenant, meter, total) in [
         ("acme", "cost", "38.25"),
@@ -115,4 +160,5 @@ async fn a_counter_of_0_10_resumes_with_its_queued_batches() {
     .await;
     assert_eq!(spent["limits"][0]["total"], "0", "{spent}");
     status(&mut cluster, &["readings expired before: 2025-05-02"], true);
+    cluster
 }

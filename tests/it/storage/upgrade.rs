@@ -148,10 +148,12 @@ impl Upgraded {
     }
 }
 
+/// Restores a backup, and serves it without keys.
 pub(super) fn restored(dir: &Path, backup: &str) -> Node {
     shell(dir, &format!("rm -rf of-{backup}"));
     let restore = format!("restore --from {backup} --data-dir of-{backup}");
     assert_output(dir, &restore, 0, "Restored");
+    shell(dir, &format!("rm -f of-{backup}/KEYS.missing"));
     Node::start_in(&dir.join(format!("of-{backup}")), &AUTO)
 }
 
