@@ -85,7 +85,7 @@ const PROCEDURES: [(&str, &str, &str); 14] = [
     ),
     (
         "operating/upgrading.md#upgrading",
-        "upgrade from 0.10 node by node",
+        "upgrade from 0.11 node by node",
         "operations::upgrade::a_cluster_is_upgraded_node_by_node_under_load",
     ),
 ];

@@ -7,8 +7,8 @@ use std::process::Command;
 
 use crate::workspace::{BUILD_LIMIT, Workspace, output, run};
 
-/// Release 0.10, the oldest from which a cluster is upgraded while it runs.
-const OLDEST_ROLLING: &str = "e70b870a";
+/// Release 0.11, the oldest from which a cluster is upgraded while it runs.
+const OLDEST_ROLLING: &str = "8ed20c3e";
 
 /// The variable that gives the upgrade tests the result of [`build_oldest_rolling`].
 pub const VARIABLE: &str = "HEADCOUNT_TEST_RELEASE";
