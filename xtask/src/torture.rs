@@ -26,7 +26,7 @@ pub struct Options {
     /// Use a build without optimization, which the tests have too
     #[arg(long)]
     debug: bool,
-    /// Build this commit too, start with it, and upgrade every node before other faults
+    /// Build this commit (0.11 or later), start with it, and upgrade every node before other faults
     #[arg(long, value_name = "COMMIT")]
     upgrade_from: Option<String>,
     /// Options of the torture machine, after --

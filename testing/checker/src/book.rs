@@ -8,41 +8,29 @@ use std::collections::HashMap;
 use super::sightings::Sightings;
 use super::{Consistency, Read};
 
-/// What is known about one id, or one sighting. In the masks, each bit is a coordinator.
+/// What is known about one id, or one sighting. In the mask, each bit is a coordinator.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Known {
     /// The number of posts that were not refused.
     pub open: u32,
     pub acknowledged: bool,
-    acknowledged_by: u32,
     /// An exact answer of the current incarnation of this coordinator has shown it.
     shown_by: u32,
 }
 
 impl Known {
-    pub(crate) fn acknowledge(&mut self, coordinator: usize) {
-        self.acknowledged = true;
-        self.acknowledged_by |= 1 << coordinator;
-    }
-
     pub(crate) fn show(&mut self, coordinator: usize) {
         self.shown_by |= 1 << coordinator;
     }
 
-    /// A new incarnation of the coordinator has shown nothing, and knows all that is acknowledged.
+    /// A new incarnation of the coordinator has shown nothing.
     pub(crate) fn restart(&mut self, coordinator: usize) {
         self.shown_by &= !(1 << coordinator);
-        self.acknowledged_by |= u32::from(self.acknowledged) << coordinator;
     }
 
-    /// Whether every exact session answer of the coordinator must count it.
+    /// Whether every exact answer of the coordinator must count it.
     pub(crate) fn is_certain(self, coordinator: usize) -> bool {
-        (self.acknowledged_by | self.shown_by) & (1 << coordinator) != 0
-    }
-
-    /// Whether every exact answer to a strong read of the coordinator must count it.
-    pub(crate) fn is_certain_strongly(self, coordinator: usize) -> bool {
-        self.acknowledged || self.is_certain(coordinator)
+        self.acknowledged || self.shown_by & (1 << coordinator) != 0
     }
 }
 
@@ -54,7 +42,6 @@ struct Sight {
     /// The greatest exact count that it has shown.
     count: u64,
     certain: u64,
-    certain_strongly: u64,
     /// It has shown all ids that were posted before this number.
     shown_until: usize,
 }
@@ -129,16 +116,8 @@ impl Book {
         self.learn(id, |known| known.open -= 1);
     }
 
-    /// A coordinator starts: its exact answers include everything that was acknowledged before.
-    pub(crate) fn start(&mut self, coordinator: usize, life: u64) {
-        let acknowledged = self.ids.values_mut().filter(|known| known.acknowledged);
-        acknowledged.for_each(|known| known.acknowledged_by |= 1 << coordinator);
-        self.sightings.start(coordinator);
-        self.enter(coordinator, life);
-    }
-
-    pub(crate) fn acknowledge(&mut self, coordinator: usize, id: &str) {
-        self.learn(id, |known| known.acknowledge(coordinator));
+    pub(crate) fn acknowledge(&mut self, id: &str) {
+        self.learn(id, |known| known.acknowledged = true);
     }
 
     fn learn(&mut self, id: &str, learn: impl FnOnce(&mut Known)) {
@@ -152,15 +131,11 @@ impl Book {
         for (coordinator, sight) in self.sights.iter_mut().enumerate() {
             let gained = after.is_certain(coordinator) && !before.is_certain(coordinator);
             sight.certain += u64::from(gained);
-            let gained =
-                after.is_certain_strongly(coordinator) && !before.is_certain_strongly(coordinator);
-            sight.certain_strongly += u64::from(gained);
         }
     }
 
-    /// A new incarnation of a coordinator has shown nothing yet. It must still count what an
-    /// earlier one acknowledged: its first exact answer includes everything that any coordinator
-    /// had acknowledged when it started.
+    /// A new incarnation of a coordinator has shown nothing yet. It must still count all that is
+    /// acknowledged.
     pub(crate) fn enter(&mut self, coordinator: usize, life: u64) {
         if life <= self.sights[coordinator].life {
             return;
@@ -172,7 +147,6 @@ impl Book {
         for known in self.ids.values_mut() {
             known.shown_by &= !(1 << coordinator);
             sight.certain += u64::from(known.is_certain(coordinator));
-            sight.certain_strongly += u64::from(known.is_certain_strongly(coordinator));
         }
         self.sights[coordinator] = sight;
     }
@@ -184,23 +158,10 @@ impl Book {
         if !self.demands(read) {
             return 0;
         }
-        let strong = read.consistency == Consistency::Strong;
-        let certain = if strong {
-            sight.certain_strongly
-        } else {
-            sight.certain
-        };
-        let beside = |id: &&str| {
-            let known = self.ids[*id];
-            if strong {
-                !known.is_certain_strongly(read.face)
-            } else {
-                !known.is_certain(read.face)
-            }
-        };
+        let beside = |id: &&str| !self.ids[*id].is_certain(read.face);
         sight
             .count
-            .max(certain + token.filter(beside).count() as u64)
+            .max(sight.certain + token.filter(beside).count() as u64)
     }
 
     /// Whether an exact answer must count the id, regardless of the read's token.
@@ -208,11 +169,7 @@ impl Book {
         let Some(known) = self.ids.get(id) else {
             return false;
         };
-        let certain = match read.consistency {
-            Consistency::Strong => known.is_certain_strongly(read.face),
-            _ => known.is_certain(read.face),
-        };
-        self.demands(read) && certain
+        self.demands(read) && known.is_certain(read.face)
     }
 
     /// Later events say nothing about an incarnation that has ended, so its answers need not

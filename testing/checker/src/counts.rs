@@ -93,21 +93,8 @@ mod tests {
     }
 
     #[test]
-    fn a_coordinator_that_starts_counts_what_others_acknowledged_before() {
-        let mut ledger = Ledger::new(2);
-        ledger.has_older_coordinators = true;
-        ledger.posts(0, "t", &["a"]);
-        ledger.start(1, 1);
-        ledger.posts(0, "t", &["b"]);
-        let other = read(count_of("t")).at(1, 1);
-        assert_eq!(ledger.reads_as(other.clone(), count(1)), Ok(false));
-        assert_eq!(ledger.reads_as(other, count(0)), too_few(0, 1));
-    }
-
-    #[test]
     fn an_exact_count_holds_what_its_coordinator_acknowledged_before() {
         let mut ledger = Ledger::new(2);
-        ledger.has_older_coordinators = true;
         let begun = ledger.begin(read(count_of("t")));
         ledger.posts(0, "t", &["a", "b", "a"]);
         // The items were acknowledged after the read began.
@@ -115,30 +102,25 @@ mod tests {
         assert_eq!(ledger.reads(count_of("t"), count(1)), too_few(1, 2));
         let begun = ledger.begin(read(count_of("t")));
         assert_eq!(ledger.judge(&begun, &inexact(count(1))), Ok(false));
-        // Only a strong read must include what an older coordinator acknowledged.
-        let other = read(count_of("t")).at(1, 1);
-        assert_eq!(ledger.reads_as(other.clone(), count(0)), Ok(false));
-        let strong = other.consistency(Consistency::Strong);
-        assert_eq!(ledger.reads_as(strong, count(1)), too_few(1, 2));
     }
 
     #[test]
-    fn a_default_read_holds_what_any_coordinator_acknowledged_before() {
+    fn default_and_strong_reads_hold_what_any_coordinator_acknowledged_before() {
         let mut ledger = Ledger::new(2);
         ledger.posts(0, "t", &["a", "b"]);
         let other = read(count_of("t")).at(1, 1);
         assert_eq!(ledger.reads_as(other.clone(), count(1)), too_few(1, 2));
+        let strong = other.clone().consistency(Consistency::Strong);
+        assert_eq!(ledger.reads_as(strong, count(1)), too_few(1, 2));
         assert_eq!(ledger.reads_as(other, count(2)), Ok(false));
     }
 
     #[test]
     fn a_token_makes_another_coordinator_count_its_items_once() {
         let mut ledger = Ledger::new(2);
-        ledger.has_older_coordinators = true;
         let token = ledger.posts(0, "t", &["a", "b", "b"]);
         ledger.posts(1, "t", &["b", "c"]);
         let other = read(count_of("t")).at(1, 1);
-        assert_eq!(ledger.reads_as(other.clone(), count(2)), Ok(false));
         let after = other.after(&token);
         assert_eq!(ledger.reads_as(after.clone(), count(2)), too_few(2, 3));
         assert_eq!(ledger.reads_as(after, count(3)), Ok(false));
@@ -160,7 +142,6 @@ mod tests {
     #[test]
     fn exact_counts_never_fall_within_an_incarnation() {
         let mut ledger = Ledger::new(2);
-        ledger.has_older_coordinators = true;
         ledger.posts(0, "t", &["a"]);
         ledger.attempts("t", &["b", "c"]);
         let late = ledger.begin(read(count_of("t")));
@@ -169,7 +150,7 @@ mod tests {
         // The read began before the other answer.
         assert_eq!(ledger.judge(&late, &exact(count(1))), Ok(false));
         assert_eq!(
-            ledger.reads_as(read(count_of("t")).at(1, 1), count(0)),
+            ledger.reads_as(read(count_of("t")).at(1, 1), count(1)),
             Ok(false)
         );
         // A new incarnation still has what was acknowledged.

@@ -65,8 +65,8 @@ impl Ledger {
         });
         for event in events {
             let book = self.book(&event.item.tenant);
-            book.acknowledge(coordinator, &event.item.id);
-            book.sightings.acknowledge(coordinator, event);
+            book.acknowledge(&event.item.id);
+            book.sightings.acknowledge(event);
         }
         let items = events.iter().map(|event| event.item.clone());
         self.keep_token(token, items.collect(), events.to_vec());

@@ -72,12 +72,11 @@ mod tests {
     }
 
     #[test]
-    fn strong_and_token_reads_see_items_of_another_coordinator() {
+    fn default_strong_and_token_reads_see_items_of_another_coordinator() {
         let mut ledger = Ledger::new(2);
-        ledger.has_older_coordinators = true;
         let token = ledger.posts(0, "t", &["a"]);
         let other = read(ask("a")).at(1, 1);
-        assert_eq!(ledger.reads_as(other.clone(), UNCOUNTED), Ok(false));
+        assert_eq!(ledger.reads_as(other.clone(), UNCOUNTED), uncounted("a"));
         let strong = other.clone().consistency(Consistency::Strong);
         assert_eq!(ledger.reads_as(strong, UNCOUNTED), uncounted("a"));
         let after = other.after(&token);

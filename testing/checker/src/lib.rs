@@ -184,9 +184,6 @@ pub struct Begun {
 pub struct Ledger {
     pub deletions: Deletions,
     pub readings: Readings,
-    /// Whether a coordinator may run release 0.10, whose default reads need not include what other
-    /// coordinators have acknowledged.
-    pub has_older_coordinators: bool,
     books: BTreeMap<String, Book>,
     coordinators: usize,
     tokens: VecDeque<Token>,
@@ -201,7 +198,6 @@ impl Ledger {
         Self {
             deletions: Deletions::default(),
             readings: Readings::default(),
-            has_older_coordinators: false,
             books: BTreeMap::new(),
             coordinators,
             tokens: VecDeque::new(),
@@ -232,8 +228,7 @@ impl Ledger {
         }
     }
 
-    /// Call this when a coordinator starts, if that is known: its first exact answer comes after a
-    /// strong read.
+    /// Call this when a coordinator starts, if that is known.
     pub fn start(&mut self, coordinator: usize, life: u64) {
         self.tell(Event::Started {
             face: coordinator,
@@ -241,7 +236,7 @@ impl Ledger {
         });
         self.deletions.start(coordinator);
         for book in self.books.values_mut() {
-            book.start(coordinator, life);
+            book.enter(coordinator, life);
         }
     }
 
@@ -253,7 +248,7 @@ impl Ledger {
             token: token.into(),
         });
         for item in items {
-            self.book(&item.tenant).acknowledge(coordinator, &item.id);
+            self.book(&item.tenant).acknowledge(&item.id);
         }
         self.keep_token(token, items.iter().cloned().collect(), Vec::new());
     }
@@ -321,7 +316,7 @@ impl Ledger {
     }
 
     /// Call this before a read is sent.
-    pub fn begin(&mut self, mut read: Read) -> Begun {
+    pub fn begin(&mut self, read: Read) -> Begun {
         self.reads += 1;
         let number = self.reads;
         self.tell(Event::Begun {
@@ -329,11 +324,6 @@ impl Ledger {
             read: Cow::Borrowed(&read),
         });
         self.enter(&read);
-        let asked = read.consistency;
-        // An exact answer to a default read must include as much as that to a strong read.
-        if asked == Consistency::Session && !self.has_older_coordinators {
-            read.consistency = Consistency::Strong;
-        }
         let floors = match &read.what {
             What::Counts(tenants) => counts::floors(self, &read, tenants),
             What::Page(page) => pages::floors(self, &read, page),
@@ -349,10 +339,7 @@ impl Ledger {
         };
         Begun {
             declared: self.deletions.required(&read),
-            read: Read {
-                consistency: asked,
-                ..read
-            },
+            read,
             number,
             floors,
             certain,

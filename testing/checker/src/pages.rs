@@ -159,7 +159,6 @@ mod tests {
     #[test]
     fn a_tenant_with_acknowledged_items_is_not_left_out() {
         let mut ledger = three();
-        ledger.has_older_coordinators = true;
         let cases = [
             (page("", 3, None), shows(&[ALL[0], ALL[2]], None)),
             (page("", 2, None), shows(&[ALL[0], ALL[2]], Some("c"))),
@@ -173,9 +172,8 @@ mod tests {
             assert_eq!(ledger.reads(what.clone(), shown.clone()), missing);
             let begun = ledger.begin(read(what.clone()));
             assert_eq!(ledger.judge(&begun, &inexact(shown.clone())), Ok(false));
-            // Nothing is known about this tenant in the session of another coordinator.
             let other = read(what).at(1, 1);
-            assert_eq!(ledger.reads_as(other.clone(), shown.clone()), Ok(false));
+            assert_eq!(ledger.reads_as(other.clone(), shown.clone()), missing);
             let strong = other.consistency(Consistency::Strong);
             assert_eq!(ledger.reads_as(strong, shown), missing);
         }
@@ -205,11 +203,9 @@ mod tests {
     #[test]
     fn a_listing_must_include_the_tenants_of_its_token() {
         let mut ledger = Ledger::new(2);
-        ledger.has_older_coordinators = true;
         let token = ledger.posts(0, "a", &["1", "2"]);
         let other = read(page("", 1, None)).at(1, 1);
-        let after = other.clone().after(&token);
-        assert_eq!(ledger.reads_as(other, shows(&[], None)), Ok(false));
+        let after = other.after(&token);
         assert!(ledger.reads_as(after.clone(), shows(&[], None)).is_err());
         assert_eq!(ledger.reads_as(after, shows(&[("a", 2)], None)), Ok(false));
     }

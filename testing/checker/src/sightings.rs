@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
 use super::book::Known;
-use super::{Consistency, Dated, Read};
+use super::{Dated, Read};
 
 /// Sightings, each as the number of its id and its quarter-hour.
 pub(super) type Seen = BTreeSet<(usize, u32)>;
@@ -35,14 +35,8 @@ impl Sightings {
         self.of(event).open -= 1;
     }
 
-    pub(crate) fn acknowledge(&mut self, coordinator: usize, event: &Dated) {
-        self.of(event).acknowledge(coordinator);
-    }
-
-    /// A coordinator starts: its exact answers include everything that was acknowledged before.
-    pub(crate) fn start(&mut self, coordinator: usize) {
-        let acknowledged = self.known.values_mut().filter(|known| known.acknowledged);
-        acknowledged.for_each(|known| known.acknowledge(coordinator));
+    pub(crate) fn acknowledge(&mut self, event: &Dated) {
+        self.of(event).acknowledged = true;
     }
 
     fn key(&self, event: &Dated) -> (usize, u32) {
@@ -79,10 +73,7 @@ impl Sightings {
 
     /// Those that an exact answer must include, with these events of its token.
     pub(crate) fn required<'a>(&self, read: &Read, token: impl Iterator<Item = &'a Dated>) -> Seen {
-        let mut required = self.all(|known| match read.consistency {
-            Consistency::Strong => known.is_certain_strongly(read.face),
-            _ => known.is_certain(read.face),
-        });
+        let mut required = self.all(|known| known.is_certain(read.face));
         required.extend(token.map(|event| self.key(event)));
         required
     }

@@ -51,7 +51,7 @@ struct Args {
     /// Number of nodes of RabbitMQ
     #[arg(long, default_value = "3", value_parser = ["1", "3"])]
     broker_nodes: String,
-    /// Start with this program of an earlier release, and upgrade every node before other faults
+    /// Start with this program of release 0.11 or later, and upgrade every node before other faults
     #[arg(long, value_name = "PROGRAM")]
     upgrade_from: Option<PathBuf>,
     /// Directory of the report

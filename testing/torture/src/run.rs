@@ -124,7 +124,6 @@ async fn start_all(cluster: &mut Cluster, clocks: Option<&Clocks>) {
 /// chosen rate, whether earlier ones are answered or not.
 fn load(cluster: &Cluster, history: &History, args: &Args) -> Load {
     let world = World::new(cluster.coordinators(), (0..COORDINATORS).collect());
-    world.ledger.lock().has_older_coordinators = args.upgrade_from.is_some();
     let interval = Duration::from_secs(1) / args.rate;
     let listener = history.clone();
     let listener = Box::new(move |event: headcount_checker::history::Event<'_>| {
@@ -234,7 +233,6 @@ async fn torment_and_check(mut scene: Scene<'_>, start: &Start, args: &Args, his
             start_spending(&mut scene, args.rate, history).await;
         }
         nemesis::upgrade(&mut scene, history).await;
-        scene.load.note_upgraded();
     }
     // Not earlier: a node of an earlier release may have no such routes.
     scene.load.add_events();

@@ -50,7 +50,7 @@ struct Clients {
 
 impl Clients {
     async fn start(cluster: &Cluster) -> Self {
-        let mut load = Load::before_upgrade(2, cluster).await;
+        let mut load = Load::of_clients(2, cluster).await;
         load.add_events();
         load.add_readings();
         let spenders = Spenders::start(cluster, SPENDS_PER_S, Box::new(|_| ()));
@@ -95,8 +95,6 @@ async fn upgrade_under_load(setup: Setup, holder: Holder) {
     for number in order {
         upgrade(&mut cluster, &mut clients, &format!("coordinator-{number}")).await;
     }
-    clients.load.note_upgraded();
-    clients.go_on().await;
 
     clients.spenders.finish(&mut cluster).await;
     let ledger = clients.load.settle(&cluster).await;

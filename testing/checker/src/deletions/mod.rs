@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::book::Known;
 use super::sightings::Seen;
-use super::{Answer, Begun, Consistency, Item, Post, Read, Shown, Token, Violation, What};
+use super::{Answer, Begun, Item, Post, Read, Shown, Token, Violation, What};
 
 /// What one request does to declared tenants. Their ids are numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,8 +132,9 @@ impl Deletions {
         self.learn(change, |known| known.open -= 1);
     }
 
-    pub fn acknowledge(&mut self, coordinator: usize, change: &Change) {
-        self.learn(change, |known| known.acknowledge(coordinator));
+    /// From now on, the exact answers of every coordinator must reflect the change.
+    pub fn acknowledge(&mut self, _coordinator: usize, change: &Change) {
+        self.learn(change, |known| known.acknowledged = true);
     }
 
     pub(super) fn start(&mut self, coordinator: usize) {
@@ -172,10 +173,7 @@ impl Deletions {
             What::Usage(usage) => usage.tenant == **tenant,
         });
         let required = asked.map(|tenant| {
-            let mut keys = self.keys(tenant, |known| match read.consistency {
-                Consistency::Strong => known.is_certain_strongly(read.face),
-                _ => known.is_certain(read.face),
-            });
+            let mut keys = self.keys(tenant, |known| known.is_certain(read.face));
             let token = read.after.iter().flat_map(|token| &token.change);
             let token = token
                 .flat_map(Change::keys)

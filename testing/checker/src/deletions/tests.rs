@@ -4,7 +4,7 @@
 
 use super::*;
 use crate::samples::{count, count_of, event, exact, item, read, usage, usage_of};
-use crate::{Ledger, Measure, Page};
+use crate::{Consistency, Ledger, Measure, Page};
 
 /// A ledger in which coordinator 0 has acknowledged events of the ids 1 and 2.
 fn ledger() -> Ledger {
@@ -49,13 +49,13 @@ fn right(ledger: &mut Ledger, how: impl Fn(Read) -> Read) -> Vec<u64> {
 fn an_attempted_deletion_may_be_visible_and_a_required_one_must_be() {
     for (change, left) in [(void(), 1), (Change::Erase("t".to_owned()), 0)] {
         let mut ledger = ledger();
-        ledger.has_older_coordinators = true;
         ledger.deletions.attempt(&change);
         ledger.deletions.refuse(&change);
         assert_eq!(right(&mut ledger, |read| read), [2]);
         ledger.deletions.attempt(&change);
-        ledger.deletions.acknowledge(1, &change);
         assert_eq!(right(&mut ledger, |read| read), Vec::from_iter(left..=2));
+        ledger.deletions.acknowledge(1, &change);
+        assert_eq!(right(&mut ledger, |read| read), [left]);
         let strong = |read: Read| read.consistency(Consistency::Strong);
         assert_eq!(right(&mut ledger, strong), [left]);
         assert_eq!(

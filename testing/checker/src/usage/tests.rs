@@ -72,19 +72,15 @@ fn a_late_event_may_move_an_id_but_neither_doubles_nor_loses_it() {
 #[test]
 fn usage_has_the_same_consistency_rules_as_counts() {
     let mut ledger = Ledger::new(2);
-    ledger.has_older_coordinators = true;
     let early = ledger.begin(second(Distinct));
     let token = ledger.posts_events(0, &[("a", 1)]);
     assert_eq!(ledger.judge(&early, &exact(usage(0, &[0]))), Ok(false));
     assert!(!ledger.accepts(&second(Distinct), 0, &[0]));
     let other = second(Distinct).at(1, 1);
-    assert!(ledger.accepts(&other, 0, &[0]));
+    assert!(!ledger.accepts(&other, 0, &[0]));
     let strong = other.clone().consistency(Consistency::Strong);
     assert!(!ledger.accepts(&strong, 0, &[0]));
     assert!(!ledger.accepts(&other.clone().after(&token), 0, &[0]));
-    // The token of the same id without a time requires no sighting.
-    let plain = ledger.posts(0, "t", &["a"]);
-    assert!(ledger.accepts(&other.clone().after(&plain), 0, &[0]));
     ledger.start(1, 2);
     assert!(!ledger.accepts(&other.at(1, 2), 0, &[0]));
 }

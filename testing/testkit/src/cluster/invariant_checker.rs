@@ -68,19 +68,6 @@ impl Load {
         Self::in_world(World::new(cluster.coordinators(), post_to), clients).await
     }
 
-    /// Like [`Self::of_clients`], for coordinators of an earlier release.
-    pub async fn before_upgrade(clients: u64, cluster: &Cluster) -> Self {
-        let all = (0..cluster.coordinators().len()).collect();
-        let world = World::new(cluster.coordinators(), all);
-        world.ledger.lock().has_older_coordinators = true;
-        Self::in_world(world, clients).await
-    }
-
-    /// From now on, an exact answer must include the posts of all coordinators.
-    pub fn note_upgraded(&self) {
-        self.world.ledger.lock().has_older_coordinators = false;
-    }
-
     async fn in_world(world: World, clients: u64) -> Self {
         let world = Arc::new(world);
         let mut tasks = Vec::new();
