@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::remotes::{Connect, Remotes, detect_conflicts, follow};
 use headcount_counter::{
     AntiEntropy, AntiEntropyOptions, Backups, Barriers, Cluster, CopyFiles, CounterControl,
-    CounterTask, Disconnected, Distrust, Handover, LocalCounter, NotReached, PassBarriers, Peers,
+    CounterTask, Distrust, Handover, LocalCounter, LogConnection, NotReached, PassBarriers, Peers,
 };
 use headcount_log::StoreStatus;
 use headcount_log_amqp::{
@@ -73,7 +73,8 @@ impl<S: Store> CounterNode<S> {
         let ask = Arc::clone(&store_status);
         let deliveries = AmqpDeliveries::start(amqp.clone(), name.clone(), ask, nodes);
         let learn = learn_service(amqp.origin.clone(), Arc::clone(&store_status));
-        let disconnected = disconnected(deliveries.status(), amqp.health.clone());
+        let consumer = deliveries.status();
+        let health = amqp.health.clone();
         let consuming = deliveries.status();
         let announce = announce(settings.own, &amqp, reader, store_status, consuming);
         let (node, own) = (format!("{name}-{life:016x}"), announce());
@@ -89,7 +90,7 @@ impl<S: Store> CounterNode<S> {
             }
         });
         let (task, counter) = CounterTask::new(name.to_string(), life, store, deliveries);
-        let counter = counter.with_connection(disconnected);
+        let counter = counter.with_connection(move || connection(&consumer.borrow(), &health));
         let control = task.control();
         let role = AmqpRole::Counter {
             name: name.clone(),
@@ -209,16 +210,28 @@ fn learn_service(
     }
 }
 
-/// Returns a function that says why the counter is not connected to the broker, if it is not.
-fn disconnected(consuming: watch::Receiver<ConsumerStatus>, health: BrokerHealth) -> Disconnected {
-    Arc::new(move || {
-        let status = *consuming.borrow();
-        if let Some(error) = health.queue_error().filter(|_| !status.consuming) {
-            return Some(format!("it cannot consume: {error}"));
+/// Describes the counter's connection to the broker.
+fn connection(consumer: &ConsumerStatus, health: &BrokerHealth) -> LogConnection {
+    let disconnected = match health.queue_error() {
+        Some(error) if !consumer.consuming => Some(format!("it cannot consume: {error}")),
+        _ if consumer.connected => None,
+        _ => {
+            let error = health.error().unwrap_or_else(|| "connecting".to_owned());
+            Some(format!("it is not connected to the broker: {error}"))
         }
-        let error = || health.error().unwrap_or_else(|| "connecting".to_owned());
-        (!status.connected).then(|| format!("it is not connected to the broker: {}", error()))
-    })
+    };
+    let doubt = (!consumer.awaited.is_empty()).then(|| {
+        format!(
+            "a new cluster waits for {}, because any named counter may hold restored items; start \
+             the missing counters, or remove them from --counters of the coordinators",
+            consumer.awaited.join(" and ")
+        )
+    });
+    LogConnection {
+        disconnected,
+        starting: !consumer.passes_barriers,
+        doubt,
+    }
 }
 
 /// Returns a function that says why a peer can't make counter `own` complete.

@@ -15,7 +15,7 @@ mod task;
 #[cfg(test)]
 mod test_reader;
 
-pub use query::local::{Disconnected, LocalCounter};
+pub use query::local::{LocalCounter, LogConnection};
 pub use replication::anti_entropy::{
     AntiEntropy, AntiEntropyOptions, Cluster, Distrust, NotReached, Peers,
 };

@@ -57,6 +57,9 @@ pub struct Status {
     /// Why the counter is not connected to the broker; `None` while it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disconnected: Option<String>,
+    /// Whether the counter has yet to consume or to pass barriers, after connecting to the broker.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub starting: bool,
     /// What the counter does, or waits for, to become complete; `None` once it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<String>,

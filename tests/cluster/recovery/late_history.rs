@@ -63,7 +63,7 @@ async fn is_not_restored(cluster: &mut Cluster, name: &str) {
 fn waits_for_the_others(cluster: &mut Cluster, name: &str) {
     wait::until_blocking("a counter that waits", || {
         let log = cluster.counter(name).process.log();
-        let is_told = log.contains("a new cluster waits for all named counters");
+        let is_told = log.contains("until all named counters have started once");
         is_told.ok_or(log)
     });
 }

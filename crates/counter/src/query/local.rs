@@ -40,12 +40,22 @@ pub struct LocalCounter<R> {
     disk_reads: Arc<Semaphore>,
     /// Identifies this counter in the queue of long scans.
     pub(crate) scans: Number,
-    disconnected: Disconnected,
+    connection: AskConnection,
     pub(super) begin_purge: BeginPurge,
 }
 
-/// Returns why the counter is not connected to its log, if it is not.
-pub type Disconnected = Arc<dyn Fn() -> Option<String> + Send + Sync>;
+/// What a counter's connection to its log adds to the counter's [`Status`].
+#[derive(Debug, Default)]
+pub struct LogConnection {
+    /// See [`Status::disconnected`].
+    pub disconnected: Option<String>,
+    /// See [`Status::starting`].
+    pub starting: bool,
+    /// Why the log can't yet call a new store complete.
+    pub doubt: Option<String>,
+}
+
+type AskConnection = Arc<dyn Fn() -> LogConnection + Send + Sync>;
 
 /// Maximum concurrent reads of the disk, each on its own thread. Further reads wait for a permit.
 /// One API key may run 104 reads at a coordinator, which must leave room for other keys.
@@ -70,15 +80,15 @@ impl<R: StoreReader> LocalCounter<R> {
             is_alone: false,
             disk_reads: Arc::new(Semaphore::new(DISK_READS_MAX)),
             scans: Number::unique(),
-            disconnected: Arc::new(|| None),
+            connection: Arc::new(LogConnection::default),
             begin_purge,
         }
     }
 
     /// Sets the callback that reports the log connection's state in the status.
-    pub fn with_connection(self, disconnected: Disconnected) -> Self {
+    pub fn with_connection(self, ask: impl Fn() -> LogConnection + Send + Sync + 'static) -> Self {
         Self {
-            disconnected,
+            connection: Arc::new(ask),
             ..self
         }
     }
@@ -246,6 +256,7 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
         let task = self.progress.stats();
         let running = !self.progress.waiters().have_ended();
         let stats = self.reader.stats();
+        let connection = (self.connection)();
         let committed = self.reader.committed();
         let last_applied = committed
             .last_changed()
@@ -254,6 +265,9 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
         let doubt = self.progress.doubt().filter(|_| !committed.complete());
         let (doubt, doubted_at) = doubt.unzip();
         let doubt = not_restored(&committed).or(doubt);
+        let first_doubt = connection.doubt.filter(|_| !committed.complete());
+        // No peer has what such a counter waits for.
+        let catches_up = !committed.complete() && first_doubt.is_none();
         let ms_since = |at: Instant| at.elapsed().as_millis() as u64;
         let status = Status {
             name: self.name.to_string(),
@@ -281,11 +295,12 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
             horizon: committed.horizon(),
             runs: stats.runs,
             not_restored: doubt == Some(LossEvidence::NotRestored),
-            doubt: doubt.map(|why| why.as_str().to_owned()),
+            doubt: doubt.map(|why| why.as_str().to_owned()).or(first_doubt),
             doubt_ms_ago: doubted_at.map(ms_since),
             problem: self.progress.problem(),
-            disconnected: (self.disconnected)(),
-            catch_up: self.progress.catch_up().filter(|_| !committed.complete()),
+            disconnected: connection.disconnected,
+            starting: connection.starting,
+            catch_up: self.progress.catch_up().filter(|_| catches_up),
             last_catch_up,
             last_catch_up_ms_ago: caught_up_at.map(ms_since),
             certificate_expires_ms: None,

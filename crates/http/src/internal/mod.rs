@@ -265,8 +265,8 @@ async fn get_snapshot(
     Ok((headers, Body::from_stream(frames)).into_response())
 }
 
-/// Returns whether the counter runs, accepts deliveries (`for=writes`), and is complete
-/// (`for=reads`).
+/// Returns whether the counter runs, accepts deliveries (`for=writes`), and is complete and passes
+/// barriers (`for=reads`).
 async fn readyz(State(app): State<Arc<CounterApp>>, query: QueryParams) -> Result<Whole, Problem> {
     let purpose = Purpose::parse(&query)?;
     if app.counters.is_empty() {
@@ -324,18 +324,21 @@ fn ready_for_writes(app: &CounterApp, statuses: &Statuses) -> Result<(), Problem
 fn ready_for_reads(app: &CounterApp, statuses: &Statuses) -> Result<(), Problem> {
     let each = statuses.iter();
     each.map(|(_, status)| running(app, status))
-        .try_for_each(|status| is_complete(app, status?))
+        .try_for_each(|status| can_be_exact(app, status?))
 }
 
-fn is_complete(app: &CounterApp, status: &Status) -> Result<(), Problem> {
-    if status.complete {
-        return Ok(());
-    }
-    let (name, doubt) = (&status.name, status.doubt.as_ref());
-    let doubt = doubt.map(|why| format!(": {why}")).unwrap_or_default();
-    let unsure =
-        format!("The counter {name} may lack items, and is catching up from its peers{doubt}");
-    let detail = health::with_refusal(&unsure, (app.refusal)());
+fn can_be_exact(app: &CounterApp, status: &Status) -> Result<(), Problem> {
+    let name = &status.name;
+    let why = match &status.doubt {
+        // Without the broker, the counter still answers with what it has.
+        _ if status.complete && (!status.starting || status.disconnected.is_some()) => {
+            return Ok(());
+        }
+        _ if status.complete => format!("The counter {name} is starting to consume its queue"),
+        Some(doubt) => format!("The counter {name} may lack items: {doubt}"),
+        None => format!("The counter {name} may lack items, and is catching up from its peers"),
+    };
+    let detail = health::with_refusal(&why, (app.refusal)());
     Err(Problem::not_ready(detail))
 }
 

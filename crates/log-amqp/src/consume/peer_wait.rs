@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::startup::{Peers, judge_peers, unheard};
+use crate::broker::{Broker, BrokerError, Marker};
 use crate::discovery::presence::{LISTEN_INTERVALS, wait_for};
 use crate::options::AmqpOptions;
 use crate::peers::{HeardNode, Nodes};
@@ -17,39 +18,41 @@ use headcount_replication::CounterName;
 
 /// How long to wait for a peer to report its `started` marker before assuming that it has none.
 const UNSURE_MAX: Duration = Duration::from_secs(30);
-/// How often a counter that waits for a silent one says so.
-const UNHEARD_INTERVAL: Duration = Duration::from_secs(5);
-/// The label for that wait in `BrokerHealth`.
-const FIRST_START: &str = "the first start";
-const UNHEARD: &str = "a new cluster waits for all named counters, because any of them may hold \
-    restored items; start it, or remove it from --counters of the coordinators";
 
-/// Like [`listen`], for an empty counter that would found the cluster. Also waits some time for
-/// every named counter, because the silent one may hold a restored history.
-pub(super) async fn listen_to_founders(
-    options: &AmqpOptions,
+/// Adds to `peers` what the latest announcements show about the counters that the coordinators
+/// name. A silent counter may hold a restored history, unless it has started on this broker: it
+/// would have declared `replaced` before.
+pub(super) async fn judge_named(
+    broker: &mut Broker,
     name: &CounterName,
-    nodes: &mut watch::Receiver<Arc<Nodes>>,
-) -> Peers {
-    let mut peers = listen(options, name, nodes).await;
-    if peers.older_than_broker.is_none() {
-        let heard_all = wait_for(nodes, |nodes| unheard(name, nodes).is_none());
-        // The caller then checks the markers again, and listens on.
-        let _ = tokio::time::timeout(UNHEARD_INTERVAL, heard_all).await;
-        let heard = Arc::clone(&nodes.borrow());
-        peers.older_than_broker = judge_peers(name, &heard, |_| true).older_than_broker;
-        peers.unheard = unheard(name, &heard);
-    }
-    match &peers.unheard {
-        Some(other) => {
-            tracing::warn!(counter = %name, unheard = other, "{UNHEARD}");
-            options
-                .health
-                .note(FIRST_START, format!("{other} is silent, and {UNHEARD}"));
+    nodes: &Nodes,
+    mut peers: Peers,
+) -> Result<Peers, BrokerError> {
+    let older = judge_peers(name, nodes, |_| true).older_than_broker;
+    peers.older_than_broker = peers.older_than_broker.or(older);
+    for silent in unheard(name, nodes) {
+        let has_started = match CounterName::new(&silent) {
+            Some(counter) => broker.has(&Marker::Started(counter)).await?,
+            None => false,
+        };
+        if !has_started {
+            peers.unheard.push(silent);
         }
-        None => options.health.clear(FIRST_START),
     }
-    peers
+    Ok(peers)
+}
+
+/// Resolves once counter `name` need not wait for one of `awaited` any more.
+pub(super) async fn hears_one_of(
+    awaited: &[String],
+    name: &CounterName,
+    mut nodes: watch::Receiver<Arc<Nodes>>,
+) {
+    let has_news = |nodes: &Arc<Nodes>| {
+        let unheard = unheard(name, nodes);
+        awaited.iter().any(|other| !unheard.contains(other))
+    };
+    wait_for(&mut nodes, has_news).await;
 }
 
 /// Listens until counter `name` has heard itself, and then long enough to hear all others.

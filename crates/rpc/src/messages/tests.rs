@@ -187,6 +187,7 @@ proptest! {
             memory_bytes, runs] = numbers;
         let status = Status {
             disconnected: None,
+            starting: flag,
             catch_up: None,
             last_catch_up: problem.clone(),
             last_catch_up_ms_ago: Some(lag_ms),

@@ -89,6 +89,7 @@ impl ConsumerSession {
         let founding = broker.has(&Marker::Founding(name.clone())).await?;
         // Finding the store's own generation also proves that the counter has used this broker.
         let started = generation.own || broker.has(&Marker::Started(name.clone())).await?;
+        let awaits_peers = !self.status.borrow().awaited.is_empty();
         let facts = Facts {
             founded,
             founding,
@@ -100,6 +101,7 @@ impl ConsumerSession {
             cancelled: self.cancelled,
             vanished: self.vanished,
             first: self.first,
+            awaits_peers,
             unnamed: self.is_unnamed(),
             generation,
             sealed_with_other_secret: sealing::inspect(broker).await? == Sealing::OtherSecret,

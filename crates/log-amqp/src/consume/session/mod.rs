@@ -24,7 +24,7 @@ use self::stream::{DeliveryStream, StreamItem, discarding};
 use super::flow::{Closed, Flow, Outbox, SessionItem, requeue_requested, wait_until_resumed};
 use super::peer_wait;
 use super::renewal::{self, Renewals};
-use super::startup::{Decision, Peers, decide};
+use super::startup::{Decision, Facts, Peers, decide};
 use crate::broker::{Broker, BrokerError, Dialer, FailureLog, Marker, Missing, Names, ReadWindow};
 use crate::identity::bootstrap::{self, Creation};
 use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
@@ -47,14 +47,18 @@ const CONSUMER_INTERVAL: Duration = Duration::from_secs(5);
 const LASTED_MIN: Duration = Duration::from_secs(1);
 
 /// The status of a counter's consumer.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConsumerStatus {
     /// Whether the consumer is connected to the broker.
     pub connected: bool,
     /// Whether the startup protocol is complete and consuming has begun.
     pub consuming: bool,
+    /// Whether the consumer has also stopped to hold back barriers, as it does after a connect.
+    pub passes_barriers: bool,
     /// Whether the counter's `started` marker is on this broker; `None` until checked.
     pub started: Option<bool>,
+    /// The counters that have never started, if only they keep a new counter from being complete.
+    pub awaited: Vec<String>,
 }
 
 /// Why a session ended.
@@ -66,6 +70,8 @@ enum End {
     /// The connection failed while backpressure from the store had paused reading the socket. The
     /// broker's heartbeats were stuck behind the unread deliveries.
     Stalled,
+    /// An [awaited](ConsumerStatus::awaited) counter was heard.
+    PeerHeard,
     /// The broker cancelled a consumer.
     Cancelled,
     /// An operator must intervene.
@@ -153,7 +159,9 @@ pub(super) async fn run(
         }
         let should_continue = session.note_end(end).await;
         session.status.send_modify(|status| {
-            (status.connected, status.consuming) = (false, false);
+            status.connected = false;
+            status.consuming = false;
+            status.passes_barriers = false;
         });
         if !should_continue {
             drop(session);
@@ -223,6 +231,7 @@ impl ConsumerSession {
                      reconnecting. If this repeats, check for a slow disk"
                 );
             }
+            End::PeerHeard => {}
             End::Cancelled => {
                 tracing::error!(%counter, "broker cancelled the consumer");
                 self.cancelled = true;
@@ -272,6 +281,7 @@ impl ConsumerSession {
                 let end = tokio::select! {
                     end = self.forward(stream, &names, since) => end,
                     end = self.keep_checking(broker) => end,
+                    end = self.follow_announcements(since) => end,
                     () = renewals.run() => End::Lost,
                     () = isolated => End::Lost,
                     () = cut_off => End::Lost,
@@ -305,13 +315,14 @@ impl ConsumerSession {
             let decision = decide(&self.name, facts, store_status, peers.as_ref());
             let choice = decision.generation_choice(&facts);
             let may_create = decision.may_create();
+            let mut awaited = Vec::new();
             match decision {
                 Decision::Wait { replaced } => {
                     wait_for_bootstrap(broker, replaced).await?;
                     continue;
                 }
                 Decision::Listen => {
-                    peers = Some(self.listen_to_founders().await);
+                    peers = Some(self.listen_to_peers(broker, facts).await?);
                     // The announcements may be newer than the facts: read the facts again.
                     continue;
                 }
@@ -322,8 +333,10 @@ impl ConsumerSession {
                     self.outbox.commit_event(Delivered::HistoryComplete).await?;
                     self.has_reported_history = true;
                 }
+                Decision::Await(unheard) => awaited = unheard,
                 Decision::Lose { why, replaced } => self.report_loss(broker, why, replaced).await?,
             }
+            self.note_awaited(awaited);
             let kept = renewal::kept(choice)?;
             self.commit_generation(kept.filter(|kept| !kept.is_placed))
                 .await?;
@@ -362,6 +375,7 @@ impl ConsumerSession {
     ) -> Result<(), End> {
         // The missing state may be on a broker node that is currently unreachable.
         cluster_probe::refuse_isolated(broker).await?;
+        self.note_awaited(Vec::new());
         if replaced {
             broker.mark(&Marker::Replaced).await?;
         }
@@ -434,6 +448,16 @@ impl ConsumerSession {
         }
     }
 
+    /// Reports when barriers pass, and returns when the startup protocol has news to decide on.
+    async fn follow_announcements(&self, since: Instant) -> End {
+        self.wait_for_announcements(since).await;
+        self.status
+            .send_modify(|status| status.passes_barriers = true);
+        let awaited = self.status.borrow().awaited.clone();
+        peer_wait::hears_one_of(&awaited, &self.name, self.nodes.clone()).await;
+        End::PeerHeard
+    }
+
     /// How long it takes until every coordinator has been heard again.
     fn announcing_time(&self) -> Duration {
         self.options.presence_interval * 3 / 2
@@ -468,8 +492,30 @@ impl ConsumerSession {
         Ok(())
     }
 
-    async fn listen_to_founders(&mut self) -> Peers {
-        peer_wait::listen_to_founders(&self.options, &self.name, &mut self.nodes).await
+    async fn listen_to_peers(
+        &mut self,
+        broker: &mut Broker,
+        facts: Facts,
+    ) -> Result<Peers, BrokerError> {
+        let peers = if facts.awaits_peers {
+            // The counter has listened since its first start.
+            Peers::default()
+        } else {
+            peer_wait::listen(&self.options, &self.name, &mut self.nodes).await
+        };
+        let nodes = Arc::clone(&self.nodes.borrow());
+        peer_wait::judge_named(broker, &self.name, &nodes, peers).await
+    }
+
+    fn note_awaited(&self, awaited: Vec<String>) {
+        if !awaited.is_empty() {
+            tracing::warn!(
+                counter = %self.name,
+                ?awaited,
+                "counter is incomplete until all named counters have started once"
+            );
+        }
+        self.status.send_modify(|status| status.awaited = awaited);
     }
 
     /// Sends the generation, if any, to the store and waits for the commit.

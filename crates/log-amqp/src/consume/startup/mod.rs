@@ -29,6 +29,9 @@ pub(super) struct Facts {
     pub vanished: bool,
     /// Whether this incarnation has yet to start consuming.
     pub first: bool,
+    /// Whether this incarnation has consumed since the bootstrap without a loss, and is incomplete
+    /// only because of [`Peers::unheard`].
+    pub awaits_peers: bool,
     /// Whether some coordinator lists this counter as neither current nor former, and this
     /// incarnation has not yet committed that the counter may have missed batches while offline.
     pub unnamed: bool,
@@ -46,8 +49,8 @@ pub(super) struct Peers {
     pub older_than_broker: Option<String>,
     /// A counter that has not checked its `started` marker yet.
     pub unsure: Option<String>,
-    /// A named counter that was never heard, and so may hold items that predate this broker.
-    pub unheard: Option<String>,
+    /// The named counters that have never started, and so may hold items that predate this broker.
+    pub unheard: Vec<String>,
 }
 
 /// What to do next.
@@ -68,6 +71,8 @@ pub(super) enum Decision {
     Adopt,
     /// Report that the queue has everything from the beginning, then consume.
     Begin,
+    /// Consume, and decide again when one of these counters is heard. The store stays incomplete.
+    Await(Vec<String>),
     /// Report a possible loss, then consume.
     Lose {
         why: String,
@@ -82,7 +87,7 @@ impl Decision {
     pub(crate) fn may_create(&self) -> bool {
         match self {
             Self::Lose { .. } => true,
-            Self::Consume | Self::Adopt | Self::Begin => false,
+            Self::Consume | Self::Adopt | Self::Begin | Self::Await(_) => false,
             Self::Wait { .. } | Self::Listen | Self::Refuse(_) => false,
         }
     }
@@ -92,7 +97,7 @@ impl Decision {
         let found = facts.generation;
         match self {
             Self::Adopt => GenerationChoice::New,
-            Self::Consume | Self::Begin if !found.queue => GenerationChoice::New,
+            Self::Consume | Self::Begin | Self::Await(_) if !found.queue => GenerationChoice::New,
             // Take over the queue's generation. Otherwise the next connect would report the same
             // loss again if no renewal succeeds in between.
             Self::Lose { .. } if !found.own => found
@@ -142,7 +147,7 @@ pub(super) fn decide(
         return lose(why);
     }
     let is_empty = !store_status.has_history() && !store_status.complete;
-    if facts.started && is_empty && facts.first {
+    if facts.started && is_empty && facts.first && !facts.awaits_peers {
         let why = format!("counter {name} has consumed before, but its store is empty");
         return lose(why);
     }
@@ -155,7 +160,7 @@ pub(super) fn decide(
             replaced: store_status.generation.is_some_and(|kept| kept.is_placed),
         };
     }
-    if facts.started {
+    if facts.started && (store_status.complete || !facts.awaits_peers) {
         return Decision::Consume;
     }
     decide_first_start(name, facts, store_status.adopted, peers)
@@ -201,22 +206,22 @@ fn decide_on_younger_broker(
     Decision::Adopt
 }
 
-/// Decides for an empty store without a sign that it ever consumed.
+/// Decides for a store that was empty, without a sign that it had ever consumed.
 fn decide_first_start(
     name: &CounterName,
     facts: Facts,
     is_restored: bool,
     peers: Option<&Peers>,
 ) -> Decision {
-    if !facts.founding {
+    if !facts.founding && !facts.awaits_peers {
         return lose(format!(
             "counter {name} joins a cluster that is already in operation"
         ));
     }
     if facts.replaced {
         return lose(format!(
-            "counter {name} is empty, and other counters have items that did not come through this \
-             broker"
+            "counter {name} began empty, and other counters have items that did not come through \
+             this broker"
         ));
     }
     if is_restored {
@@ -229,11 +234,11 @@ fn decide_first_start(
     };
     match &peers.older_than_broker {
         Some(other) => lose(format!(
-            "counter {name} is empty, and counter {other} holds items that did not come through \
+            "counter {name} began empty, and counter {other} holds items that did not come through \
              this broker"
         )),
-        None if peers.unheard.is_some() => Decision::Listen,
-        None => Decision::Begin,
+        None if peers.unheard.is_empty() => Decision::Begin,
+        None => Decision::Await(peers.unheard.clone()),
     }
 }
 
@@ -293,33 +298,29 @@ pub(super) fn judge_peers(
     peers
 }
 
-/// A counter that a coordinator names, and that has never said whether it holds items. A complete
-/// peer has heard all of them, or has declared `replaced`.
-pub(super) fn unheard(name: &CounterName, nodes: &Nodes) -> Option<String> {
+/// The counters that a coordinator names, and that have never said whether they hold items. A
+/// complete peer has heard all of them, or has declared `replaced`.
+pub(super) fn unheard(name: &CounterName, nodes: &Nodes) -> Vec<String> {
     let all = || nodes.values().map(|node| &*node.announcement);
     let has_spoken = |node: &&Announcement| node.role == Role::Counter && node.started.is_some();
     if all()
         .filter(has_spoken)
         .any(|node| node.complete && node.started == Some(true))
     {
-        return None;
+        return Vec::new();
     }
     // The settings of a coordinator that has stopped may have been corrected since.
     let coordinators = nodes
         .values()
         .filter(|node| node.announcement.role == Role::Coordinator);
     let Some(latest) = coordinators.max_by_key(|node| node.seen_at) else {
-        return Some("a coordinator".to_owned());
+        return vec!["a coordinator".to_owned()];
     };
     let is_heard = |other: &&String| {
         *other == name.as_str() || all().filter(has_spoken).any(|node| node.name == **other)
     };
-    latest
-        .announcement
-        .named
-        .iter()
-        .find(|other| !is_heard(other))
-        .cloned()
+    let named = latest.announcement.named.iter();
+    named.filter(|other| !is_heard(other)).cloned().collect()
 }
 
 #[cfg(test)]

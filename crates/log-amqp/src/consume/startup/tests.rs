@@ -35,6 +35,7 @@ const FOUNDED: Facts = Facts {
     removed: false,
     cancelled: false,
     vanished: false,
+    awaits_peers: false,
     unnamed: false,
     generation: BOOTSTRAP_MESSAGE,
     sealed_with_other_secret: false,
@@ -339,7 +340,7 @@ fn only_fresh_counters_other_than_oneself_are_peers() {
     let expected = Peers {
         older_than_broker: Some("c5".to_owned()),
         unsure: Some("c6".to_owned()),
-        unheard: None,
+        unheard: Vec::new(),
     };
     assert_eq!(judge_peers(&name(), &nodes, |_| true), expected);
     assert_eq!(judge_peers(&name(), &nodes, |_| false), Peers::default());
@@ -372,12 +373,45 @@ fn a_founder_hears_a_coordinator_and_then_all_its_counters() {
         named: ["c1", "c2", "c3"].map(str::to_owned).into(),
         ..Announcement::default()
     };
-    assert_eq!(after(counter("c2", None, false)).unwrap(), "a coordinator");
-    assert_eq!(after(coordinator).unwrap(), "c2");
-    assert_eq!(after(counter("c2", Some(false), false)).unwrap(), "c3");
-    assert_eq!(after(counter("c2", Some(true), true)), None);
-    assert_eq!(after(counter("c2", Some(false), false)).unwrap(), "c3");
-    assert_eq!(after(counter("c3", Some(false), false)), None);
+    assert_eq!(after(counter("c2", None, false)), ["a coordinator"]);
+    assert_eq!(after(coordinator), ["c2", "c3"]);
+    assert_eq!(after(counter("c2", Some(false), false)), ["c3"]);
+    assert_eq!(after(counter("c2", Some(true), true)), [""; 0]);
+    assert_eq!(after(counter("c2", Some(false), false)), ["c3"]);
+    assert_eq!(after(counter("c3", Some(false), false)), [""; 0]);
+}
+
+#[test]
+fn a_founder_consumes_without_a_silent_counter_and_begins_once_that_is_heard() {
+    let silent = Peers {
+        unheard: vec!["c3".to_owned()],
+        ..Peers::default()
+    };
+    let waits = Decision::Await(silent.unheard.clone());
+    assert_eq!(decide(&name(), FOUNDED, EMPTY, Some(&silent)), waits);
+    let awaiting = Facts {
+        founding: false,
+        first: false,
+        awaits_peers: true,
+        ..RUNNING
+    };
+    let store = StoreStatus {
+        complete: false,
+        ..WHOLE
+    };
+    assert_eq!(decide(&name(), awaiting, store, Some(&silent)), waits);
+    assert_eq!(alone(awaiting, store), Decision::Begin);
+    let replaced = Facts {
+        replaced: true,
+        ..awaiting
+    };
+    assert!(loses(&alone(replaced, store)));
+    // A new incarnation does not know why its store is incomplete, so it catches up.
+    let restarted = Facts {
+        awaits_peers: false,
+        ..awaiting
+    };
+    assert_eq!(alone(restarted, store), Decision::Consume);
 }
 
 /// The counter was away while a coordinator that does not name it published.
@@ -648,10 +682,10 @@ mod generation {
             Peers {
                 older_than_broker: bit(number, 0).then(|| "c2".to_owned()),
                 unsure: bit(number, 1).then(|| "c4".to_owned()),
-                unheard: None,
+                unheard: Vec::from_iter(bit(number, 2).then(|| "c3".to_owned())),
             }
         }
-        (0..3 << 13).flat_map(move |number: u32| {
+        (0..3 << 14).flat_map(move |number: u32| {
             let facts = Facts {
                 founded: bit(number, 0),
                 founding: bit(number, 1),
@@ -663,6 +697,7 @@ mod generation {
                 cancelled: bit(number, 7),
                 vanished: bit(number, 8),
                 first: bit(number, 9),
+                awaits_peers: bit(number, 13),
                 unnamed: false,
                 generation: FOUND[number as usize % FOUND.len()],
                 sealed_with_other_secret: false,
@@ -671,9 +706,9 @@ mod generation {
                 holds_position: bit(number, 10),
                 complete: bit(number, 11),
                 adopted: bit(number, 12),
-                generation: generations[number as usize >> 13],
+                generation: generations[number as usize >> 14],
             };
-            let heard = (0..4).map(peers).map(Some).chain([None]);
+            let heard = (0..8).map(peers).map(Some).chain([None]);
             heard.map(move |peers| (facts, store_status, peers))
         })
     }
@@ -687,7 +722,7 @@ mod generation {
             let case = format!("{decision:?} of {facts:?}, {store_status:?}, {peers:?}");
             match &decision {
                 Decision::Lose { .. } => assert!(decision.may_create(), "{case}"),
-                Decision::Consume | Decision::Adopt | Decision::Begin => {
+                Decision::Consume | Decision::Adopt | Decision::Begin | Decision::Await(_) => {
                     assert!(facts.queues && !decision.may_create(), "{case}");
                     assert!(!facts.lost && !facts.cancelled && !facts.vanished, "{case}");
                     let mismatch = facts.generation.mismatch(store_status.generation);
