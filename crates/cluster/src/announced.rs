@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use headcount_coordinator::{Audibility, Hearing};
-use headcount_log::{AppendError, Log};
+use headcount_log::{AppendError, Log, Recipients};
 use headcount_log_amqp::{AmqpLog, Announcement, Confirmed, HeardNode, Nodes, Role};
 use headcount_model::NewItems;
 use headcount_replication::{Batch, Epoch};
@@ -98,6 +98,14 @@ impl Log for AnnouncedLog {
             sleep_until(at).await;
         }
         Ok(new)
+    }
+
+    async fn append_barrier(
+        &self,
+        barrier: Arc<Batch>,
+        recipients: Recipients,
+    ) -> Result<(), AppendError> {
+        self.log.append_barrier(barrier, recipients).await
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Contract, for every implementation:
 //! - [`Log::append`] returns `Ok` only when the batch is durable and will reach every counter.
+//!   [`Log::append_barrier`] promises that only for the barrier's recipients.
 //! - Each batch is delivered at least once, in the order of the appends, except for redeliveries.
 //! - A counter acknowledges only what it has committed. A batch that is not acknowledged is
 //!   delivered again, or its append never returned `Ok`.
@@ -18,6 +19,7 @@ pub use agreement::Agreement;
 pub use local::{LocalDeliveries, LocalLog, local};
 pub use wire::{batch_bytes, parts, tenant_bytes};
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,6 +52,36 @@ pub enum AppendError {
     OutcomeUnknown,
 }
 
+/// The counters that a batch must reach.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Recipients {
+    /// Every counter.
+    All,
+    /// The counters with these names.
+    Only(BTreeSet<String>),
+}
+
+impl Recipients {
+    /// Whether the counter with this name is one of them.
+    pub fn includes(&self, counter: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(names) => names.contains(counter),
+        }
+    }
+
+    /// The counters that are in either set.
+    pub fn union(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Only(mut names), Self::Only(more)) => {
+                names.extend(more);
+                Self::Only(names)
+            }
+            _ => Self::All,
+        }
+    }
+}
+
 /// The producer's end of a log; cheap to clone.
 pub trait Log: Clone + Send + Sync + 'static {
     /// Appends a batch and waits until it is durable. Returns which of its items were new, if the
@@ -61,6 +93,16 @@ pub trait Log: Clone + Send + Sync + 'static {
         &self,
         batch: Arc<Batch>,
     ) -> impl Future<Output = Result<Option<NewItems>, AppendError>> + Send;
+
+    /// Appends a barrier. A log with a queue for each counter leaves out the other queues, where
+    /// the barriers for a counter that is down would take the room of posts.
+    fn append_barrier(
+        &self,
+        barrier: Arc<Batch>,
+        _recipients: Recipients,
+    ) -> impl Future<Output = Result<(), AppendError>> + Send {
+        async { self.append(barrier).await.map(drop) }
+    }
 
     /// Whether appends return which items were new. That requires an append to return after the
     /// counter has applied the batch.

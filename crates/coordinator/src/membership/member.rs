@@ -4,12 +4,13 @@
 //! own answers covered it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::condition::Condition;
 use super::floor::{Comparison, Floor};
 use headcount_replication::Requirement;
 use headcount_rpc::{Coverage, QueryError, Replica, Revision, Status};
@@ -21,6 +22,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const STATUS_WAIT: Duration = Duration::from_millis(250);
 /// Replaces `STATUS_WAIT` for a counter that failed the last maintenance poll.
 const SILENT_STATUS_WAIT: Duration = Duration::from_millis(40);
+/// A counter that leaves a barrier unanswered for this long gets no more until it answers again.
+/// Maintenance notices a dead counter only after seconds, in which reads can send thousands.
+pub(crate) const BARRIER_ANSWER_WAIT: Duration = Duration::from_millis(100);
 
 /// Evidence, from one of its answers, that a counter's current incarnation covers the floor.
 #[derive(Clone)]
@@ -58,8 +62,9 @@ pub(crate) struct Member {
     /// The last comparison of the counter's position with the floor. Locked while pages of cold
     /// epochs are fetched.
     pub comparison: tokio::sync::Mutex<Option<Comparison>>,
-    /// Whether the counter reported that it has stopped consuming its queue.
-    halted: AtomicBool,
+    condition: Mutex<Condition>,
+    /// When the counter was sent the first barrier since its last report or status.
+    unanswered_barrier_at: Mutex<Option<Instant>>,
     /// The error of the last maintenance poll; `None` if the poll succeeded.
     silence: Mutex<Option<NoStatus>>,
     /// When the last status arrived, or else when the counter was discovered.
@@ -76,7 +81,8 @@ impl Member {
             replica,
             known: Mutex::new(None),
             comparison: tokio::sync::Mutex::default(),
-            halted: AtomicBool::new(false),
+            condition: Mutex::new(Condition::Starting),
+            unanswered_barrier_at: Mutex::default(),
             silence: Mutex::default(),
             answered_at: Mutex::new(Instant::now()),
             erased_digest: AtomicU64::new(0),
@@ -127,6 +133,9 @@ impl Member {
         let status = self.status_within(STATUS_TIMEOUT, NoStatus::Late).await;
         let silence = status.as_ref().err().cloned();
         let was_silent = std::mem::replace(&mut *self.silence.lock(), silence.clone()).is_some();
+        if silence.is_some() {
+            *self.condition.lock() = Condition::Silent;
+        }
         let counter = &self.name;
         match silence {
             Some(error) if !was_silent => {
@@ -141,12 +150,38 @@ impl Member {
 
     /// Queries the counter's status; returns `error` on timeout.
     async fn status_within(&self, timeout: Duration, error: NoStatus) -> Result<Status, NoStatus> {
-        let status = tokio::time::timeout(timeout, self.replica.status());
-        let status = status.await.map_err(|_| error)?.map_err(NoStatus::Failed)?;
+        let status = tokio::time::timeout(timeout, self.ask_status());
+        status.await.map_err(|_| error)?.map_err(NoStatus::Failed)
+    }
+
+    /// Queries the counter's status without a timeout, and records its condition.
+    pub(crate) async fn ask_status(&self) -> Result<Status, QueryError> {
+        let status = self.replica.status().await?;
         *self.answered_at.lock() = Instant::now();
-        let is_halted = status.problem.is_some();
-        self.halted.store(is_halted, Ordering::Relaxed);
+        *self.condition.lock() = Condition::of(&status);
+        self.note_barrier_answered();
         Ok(status)
+    }
+
+    pub(crate) fn condition(&self) -> Condition {
+        *self.condition.lock()
+    }
+
+    /// Whether a barrier for this counter would soon leave its queue again.
+    pub(crate) fn takes_barriers(&self) -> bool {
+        let is_overdue = |sent_at: Instant| sent_at.elapsed() > BARRIER_ANSWER_WAIT;
+        self.condition().passes_barriers()
+            && !self.unanswered_barrier_at.lock().is_some_and(is_overdue)
+    }
+
+    pub(crate) fn note_barrier_sent(&self) {
+        self.unanswered_barrier_at
+            .lock()
+            .get_or_insert_with(Instant::now);
+    }
+
+    pub(crate) fn note_barrier_answered(&self) {
+        *self.unanswered_barrier_at.lock() = None;
     }
 
     /// The time since the counter's last status, or since its discovery.
@@ -156,7 +191,7 @@ impl Member {
 
     /// Whether the counter has halted, and so falls behind for the rest of its incarnation.
     pub(crate) fn is_halted(&self) -> bool {
-        self.halted.load(Ordering::Relaxed)
+        self.condition() == Condition::Halted
     }
 
     /// Forgets that the counter covered the floor at `revision`, after an answer that does not

@@ -273,11 +273,15 @@ impl Members {
         reported.get(name).cloned().unwrap_or_default()
     }
 
-    /// Queries the status of a counter for maintenance, and notes its lag.
-    pub(crate) async fn poll_status(&self, member: &Member) {
-        let status = member.status_for_maintenance().await;
-        let state = self.reported_state(&member.name);
-        self.note_lag(&member.name, status.as_ref().ok(), &state);
+    /// Queries the status of every counter, and notes its condition and its lag.
+    pub(crate) async fn poll_statuses(&self) {
+        let members = self.member_set();
+        let polls = members.iter().map(async |member| {
+            let status = member.status_for_maintenance().await;
+            let state = self.reported_state(&member.name);
+            self.note_lag(&member.name, status.as_ref().ok(), &state);
+        });
+        join_all(polls).await;
     }
 
     /// Records `status` and returns the counter's lag in milliseconds. Logs when the counter falls

@@ -3,6 +3,7 @@
 //! Invariant: nothing here appends to the log or answers a client.
 
 mod busy;
+pub(crate) mod condition;
 pub(crate) mod erased;
 pub(crate) mod floor;
 pub(crate) mod lag;

@@ -4,22 +4,15 @@
 //! Invariant: an answer that is marked as covering the requirement also covers the floor, in the
 //! incarnation that gave it, and has no hole below what it covers.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::{self, FuturesUnordered};
 use tokio::time::Instant;
 
-use super::cold_epochs::{OmittedEpochs, skip_cold_epochs_if_enough};
-use super::{ReadError, Reader};
+use super::Reader;
+use crate::Fatal;
 use crate::membership::floor::Floor;
 use crate::membership::member::Member;
-use crate::membership::members::MemberSet;
-use crate::write::Barrier;
-use crate::{Fatal, WriteError};
-use headcount_replication::{LossId, Requirement};
 use headcount_rpc::{
     Answer, ColdEpochs, CountsQuery, Coverage, ListedQuery, QueryError, ReadRequirement,
 };
@@ -27,45 +20,9 @@ use headcount_rpc::{
 /// Added to the counters' deadline, to give their answers time to arrive.
 pub(super) const ANSWER_GRACE: Duration = Duration::from_millis(250);
 
-/// How long to wait for the remaining counters once there is a quorum. Any extra batches that they
-/// hold are then required too, however they received them.
-const STRAGGLER_WAIT: Duration = Duration::from_millis(10);
-
 /// Answers list the epochs that changed since a counter's known revision. When an answer lists more
 /// than this many, its revision becomes the known revision.
 const CHANGED_EPOCHS_MAX: usize = 16;
-
-/// A counter's report of the batches that it holds after a barrier.
-#[derive(Debug, Clone)]
-pub(crate) struct CounterReport {
-    /// Name of the counter.
-    pub name: String,
-    /// Whether the counter received the barrier through its own queue in its current incarnation.
-    pub barriers: bool,
-    /// Whether the counter is complete.
-    pub complete: bool,
-    /// All batches that the counter holds, or at least the batches beyond the floor.
-    pub holds: Requirement,
-    /// Id of the loss that makes the counter incomplete, if it reports one.
-    pub loss: Option<LossId>,
-}
-
-impl CounterReport {
-    /// Whether the counter holds everything that reached its queue before the barrier. An
-    /// incomplete counter may have lost acknowledged batches.
-    pub(crate) fn vouches(&self) -> bool {
-        self.barriers && self.complete
-    }
-}
-
-/// Awaits a step of appending barriers, without which no counter can vouch.
-async fn from_log<T>(
-    deadline: Instant,
-    step: impl Future<Output = Result<T, WriteError>>,
-) -> Result<T, ReadError> {
-    let ended = tokio::time::timeout_at(deadline, step).await;
-    ended.ok().and_then(Result::ok).ok_or(ReadError::NoMajority)
-}
 
 impl Reader {
     /// Queries a counter. If there is a floor, the answer must also cover the floor and have no
@@ -190,118 +147,11 @@ impl Reader {
         Ok(answer)
     }
 
-    /// Appends a barrier and collects the [reports behind it](Self::reports_behind).
-    ///
-    /// # Errors
-    /// If the log did not confirm the barrier in time.
-    pub(crate) async fn collect_reports(
-        &self,
-        members: &MemberSet,
-        deadline: Instant,
-        above_floor: bool,
-        enough: impl Fn(&[CounterReport]) -> bool,
-    ) -> Result<Vec<CounterReport>, ReadError> {
-        let barrier = self.begin_barrier(deadline).await?;
-        self.reports_behind(barrier, members, deadline, above_floor, enough)
-            .await
-    }
-
-    /// Begins to append a barrier that gets its id after this call began.
-    pub(crate) async fn begin_barrier(&self, deadline: Instant) -> Result<Barrier, ReadError> {
-        if !self.writer.admission.lock().log.writable {
-            return Err(ReadError::NoMajority);
-        }
-        from_log(deadline, self.writer.begin_barrier()).await
-    }
-
-    /// Asks every counter of `members` what it holds once it has applied `barrier`. The queries
-    /// travel while the log confirms the barrier. With `above_floor`, reports may leave out what
-    /// the floor has. Collects answers until they are `enough` and a short time longer, or until
-    /// the deadline.
-    pub(super) async fn reports_behind(
-        &self,
-        barrier: Barrier,
-        members: &MemberSet,
-        deadline: Instant,
-        above_floor: bool,
-        enough: impl Fn(&[CounterReport]) -> bool,
-    ) -> Result<Vec<CounterReport>, ReadError> {
-        let requirement = ReadRequirement {
-            barriers: vec![barrier.id],
-            wait: deadline.saturating_duration_since(Instant::now()),
-            whole_position: true,
-            cold: ColdEpochs::Digest,
-            ..ReadRequirement::default()
-        };
-        let ask = |member| self.report_of(member, &requirement, above_floor);
-        let mut asked: FuturesUnordered<_> = members.iter().map(ask).collect();
-        let confirmed = barrier.durable();
-        let (mut confirmed, mut early) = (pin!(from_log(deadline, confirmed)), Vec::new());
-        loop {
-            tokio::select! {
-                biased;
-                confirmed = &mut confirmed => break confirmed,
-                Some(answer) = asked.next() => early.push(answer),
-            }
-        }?;
-        let mut asked = stream::iter(early).chain(asked);
-        let (mut reports, mut omitted) = (Vec::new(), Vec::new());
-        let mut until = deadline + ANSWER_GRACE;
-        while let Ok(Some(answer)) = tokio::time::timeout_at(until, asked.next()).await {
-            match answer {
-                Ok((report, cold)) => {
-                    reports.push(report);
-                    omitted.push(cold);
-                }
-                Err(error) => tracing::debug!(%error, "counter query failed"),
-            }
-            if enough(&reports) {
-                until = until.min(Instant::now() + STRAGGLER_WAIT);
-            }
-        }
-        drop(asked);
-        if above_floor {
-            skip_cold_epochs_if_enough(&mut reports, &mut omitted, enough);
-        }
-        let deadline = above_floor.then_some(deadline + ANSWER_GRACE);
-        Ok(self.with_cold_epochs(reports, omitted, deadline).await)
-    }
-
-    async fn report_of<'m>(
-        &self,
-        member: &'m Member,
-        requirement: &ReadRequirement,
-        above_floor: bool,
-    ) -> Result<(CounterReport, OmittedEpochs<'m>), QueryError> {
-        let known = member.known().filter(|_| above_floor);
-        let requirement = ReadRequirement {
-            since: known.as_ref().map(|known| known.revision),
-            ..requirement.clone()
-        };
-        let mut coverage = member.replica.coverage(&requirement).await?;
-        self.check_for_clone(&coverage);
-        member.note_erased(&coverage);
-        // An answer that continues the known revision is a delta. Any other has the whole position.
-        if let Some(known) = known.filter(|known| coverage.continues(known.revision)) {
-            coverage.covered.union_with(&known.beyond_floor);
-        }
-        let report = CounterReport {
-            name: member.name.clone(),
-            barriers: coverage.barriers,
-            // No batch was required, so only an incomplete counter reports that it lacks some.
-            complete: coverage.has_batches,
-            holds: coverage.covered,
-            loss: coverage.loss,
-        };
-        Ok((report, coverage.cold.map(|digest| (member, *digest))))
-    }
-
     /// Polls every counter, independently of reads, in order to:
     ///
     /// - detect clones even if there are no reads;
     /// - learn that a counter which never answers first covers the floor, so that reads need not
-    ///   carry the floor;
-    /// - learn which counters have halted, so that reads without a requirement try them last.
+    ///   carry the floor.
     pub(crate) async fn poll_counters(&self, timeout: Duration) {
         let (epoch, confirmed) = (self.writer.epoch, self.writer.batcher.confirmed());
         (self.members.own_batches.lock()).note(epoch, confirmed, Instant::now());
@@ -323,9 +173,7 @@ impl Reader {
                 floor.as_deref(),
                 Instant::now(),
             );
-            let answer = tokio::time::timeout(timeout, asked);
-            let (answer, ()) = tokio::join!(answer, self.members.poll_status(member));
-            if let Ok(Err(error)) = answer {
+            if let Ok(Err(error)) = tokio::time::timeout(timeout, asked).await {
                 tracing::debug!(%error, "counter query failed");
             }
         });

@@ -93,17 +93,19 @@ pub(crate) struct PreferredCounter(Mutex<Option<String>>);
 impl PreferredCounter {
     /// The counter to query first, normally the preferred counter. Halted counters come last,
     /// because they fall behind for the rest of their incarnation.
-    pub(super) fn first_of<'a>(&self, members: &'a MemberSet) -> Option<&'a Member> {
+    pub(super) fn first_of<'a>(
+        &self,
+        members: impl Iterator<Item = &'a Member>,
+    ) -> Option<&'a Member> {
         let preferred = self.0.lock();
         let is_this = |member: &Member| Some(&member.name) == preferred.as_ref();
-        let members = members.iter();
         members.min_by_key(|member| (member.is_halted(), !is_this(member)))
     }
 
-    fn note(&self, member: &Member) {
+    pub(super) fn note(&self, name: &String) {
         let mut preferred = self.0.lock();
-        if preferred.as_ref() != Some(&member.name) {
-            *preferred = Some(member.name.clone());
+        if preferred.as_ref() != Some(name) {
+            *preferred = Some(name.clone());
         }
     }
 }
@@ -131,7 +133,7 @@ impl Reader {
             selection: Selection::new(),
             error: ReadError::NoCounter,
         };
-        let Some(first) = self.preferred.first_of(members) else {
+        let Some(first) = self.preferred.first_of(members.iter()) else {
             return collected.finish();
         };
 
@@ -153,7 +155,7 @@ impl Reader {
         if let Some(answered) = first_answered
             && collected.take(answered)
         {
-            self.preferred.note(first);
+            self.preferred.note(&first.name);
             return collected.finish();
         }
         let mut asked = FuturesUnordered::new();
@@ -170,7 +172,7 @@ impl Reader {
         while let Ok(Some((member, answered))) = timeout_at(end, asked.next()).await {
             if collected.take(answered) {
                 tracing::debug!(counter = %member.name, "another counter was queried for a read");
-                self.preferred.note(member);
+                self.preferred.note(&member.name);
                 break;
             }
         }

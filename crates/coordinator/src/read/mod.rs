@@ -10,6 +10,7 @@ pub(crate) mod combine;
 mod fanout;
 mod hedging;
 pub(crate) mod metrics;
+mod reports;
 mod requirement;
 mod rounds;
 mod scan;
@@ -17,8 +18,8 @@ pub(crate) mod shares;
 mod solitude;
 
 use combine::Selection;
-pub(super) use fanout::CounterReport;
 use hedging::{HedgeBudget, ListingTime, PreferredCounter};
+pub(super) use reports::CounterReport;
 use requirement::SessionRequirement;
 use rounds::Rounds;
 pub use solitude::{Audibility, Hearing};

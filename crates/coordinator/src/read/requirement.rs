@@ -122,7 +122,13 @@ impl Reader {
         let members = self.members.member_set();
         let behind_barrier = |reports: &[CounterReport]| self.is_majority(&members, reports);
         let reports = self
-            .reports_behind(barrier, &members, deadline, above_floor, behind_barrier)
+            .reports_behind(
+                barrier,
+                members.iter(),
+                deadline,
+                above_floor,
+                behind_barrier,
+            )
             .await?;
         if !behind_barrier(&reports) {
             return Err(ReadError::NoMajority);

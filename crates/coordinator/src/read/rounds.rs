@@ -1,10 +1,12 @@
 //! Makes default reads cover what other coordinators have acknowledged. In a *round*, a barrier
-//! passes through the log, and what a counter holds behind it joins the session's requirement.
+//! passes through one counter's queue, and what that counter holds behind it joins the session's
+//! requirement.
 //!
 //! Invariant: a read relies only on a round that began after the read did, unless this coordinator
 //! is provably alone. Concurrent reads share a round.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{OnceLock, Weak};
 use std::time::Duration;
@@ -13,12 +15,14 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use super::reports::address;
 use super::solitude::{Hearing, Solitude};
 use super::{CounterReport, ReadError, Reader};
-use crate::CounterInfo;
-use headcount_rpc::QueryError;
+use crate::membership::condition::Condition;
+use crate::membership::member::{BARRIER_ANSWER_WAIT, Member};
+use crate::membership::members::MemberSet;
 use headcount_runtime::supervisor::Ended;
 
 /// Maximum number of reads that wait for the next round. Further reads are not exact.
@@ -41,7 +45,6 @@ pub(crate) struct Rounds {
     solitude: Mutex<Solitude>,
     /// Whether a round was requested that no read waits for, and has not ended.
     has_early: AtomicBool,
-    has_failed: AtomicBool,
 }
 
 impl Rounds {
@@ -51,6 +54,12 @@ impl Rounds {
         // The future of a second call ends at once.
         let _ = self.requests.set(sender);
         run(reader, requests)
+    }
+
+    /// Whether the log is a broker, to which other coordinators can append.
+    #[inline]
+    pub(crate) fn is_log_shared(&self) -> bool {
+        self.requests.get().is_some()
     }
 
     pub(crate) fn note_hearing(&self, hearing: Option<Hearing>) {
@@ -108,7 +117,6 @@ async fn run(reader: Weak<Reader>, mut requests: mpsc::Receiver<Request>) -> End
                 let latest = &mut rounds.solitude.lock().round_began;
                 *latest = Some(began).max(*latest);
             }
-            rounds.has_failed.store(!has_passed, Ordering::Relaxed);
             rounds.has_early.store(false, Ordering::Relaxed);
             for (_, outcome) in waiting {
                 // The read may have ended.
@@ -123,11 +131,6 @@ impl Reader {
         let is_connected = self.writer.admission.lock().log.connected;
         let floor = self.session.floor().filter(|_| is_connected);
         let floor = floor.ok_or(ReadError::NoMajority)?;
-        // Otherwise the reads of an outage would fill the queues with barriers.
-        if self.rounds.has_failed.load(Ordering::Relaxed) {
-            let found = self.members.find_counter(may_vouch).await;
-            found.map_err(|_| ReadError::NoCounter)?;
-        }
         let members = self.members.member_set();
         let trusts_silence = self.rounds.solitude.lock().hearing.is_some();
         let (named, hears_no_other) = {
@@ -136,39 +139,68 @@ impl Reader {
             (neighbours.named(), is_only && trusts_silence)
         };
         // A batch has a copy for each counter that its coordinator names.
-        let has_all = |report: &&CounterReport| {
-            report.vouches()
-                && (hears_no_other || named.iter().all(|names| names.contains(&report.name)))
-                && self
-                    .members
-                    .includes_senior_replica(&BTreeSet::from([&*report.name]))
+        let gets_all = |name: &str| {
+            (hears_no_other || named.iter().all(|names| names.contains(name)))
+                && (self.members).includes_senior_replica(&BTreeSet::from([name]))
         };
+        let has_all = |report: &&CounterReport| report.vouches() && gets_all(&report.name);
         let enough = |reports: &[CounterReport]| {
             reports.iter().any(|report| has_all(&report)) || self.is_majority(&members, reports)
         };
-        let barrier = self.begin_barrier(deadline).await?;
-        let reports = (self.reports_behind(barrier, &members, deadline, true, enough)).await?;
-        if !enough(&reports) {
-            return Err(ReadError::NoMajority);
-        }
+        let sufficient = members.iter().filter(|member| {
+            member.condition() == Condition::Complete
+                && member.takes_barriers()
+                && gets_all(&member.name)
+        });
+        let first = self.preferred.first_of(sufficient);
+        let reports = self.gather(first, &members, deadline, &enough).await?;
         // One counter's batches, if possible: a union may include unacknowledged batches of several
         // counters, so that no single counter covers it.
         let beyond = |report: &CounterReport| report.holds.beyond(&floor.batches).closed();
-        match reports
-            .iter()
-            .filter(has_all)
-            .map(beyond)
-            .max_by_key(|holds| holds.count())
-        {
-            Some(holds) => self.session.note_shown(&holds),
+        let candidates = reports.iter().filter(has_all);
+        let candidates = candidates.map(|report| (&report.name, beyond(report)));
+        match candidates.max_by_key(|(_, holds)| holds.count()) {
+            Some((name, holds)) => {
+                self.session.note_shown(&holds);
+                // That counter need not wait for what the round's reads require.
+                self.preferred.note(name);
+            }
             None => (reports.iter().filter(|report| report.barriers))
                 .for_each(|report| self.session.note_shown(&beyond(report))),
         }
         Ok(())
     }
-}
 
-fn may_vouch(counter: &CounterInfo) -> bool {
-    (counter.status.as_ref())
-        .map_or_else(|error| *error == QueryError::Busy, |status| status.complete)
+    /// Collects `enough` reports: that of `first`, or if that fails or is late, those of all.
+    async fn gather(
+        &self,
+        first: Option<&Member>,
+        members: &MemberSet,
+        deadline: Instant,
+        enough: &(impl Fn(&[CounterReport]) -> bool + Sync),
+    ) -> Result<Vec<CounterReport>, ReadError> {
+        let ask = async |barrier, asked: Vec<_>| {
+            let reports = self.reports_behind(barrier, asked.into_iter(), deadline, true, enough);
+            let reports = Some(reports.await?).filter(|reports| enough(reports));
+            reports.ok_or(ReadError::NoMajority)
+        };
+        let mut ask_first = pin!(async {
+            let first = first.ok_or(ReadError::NoCounter)?;
+            let barrier = self.begin_barrier_for(address([first]), deadline).await?;
+            ask(barrier, vec![first]).await
+        });
+        let ask_all = async {
+            let barrier = self.begin_barrier(deadline).await?;
+            ask(barrier, members.iter().collect()).await
+        };
+        match timeout(BARRIER_ANSWER_WAIT, &mut ask_first).await {
+            Ok(Ok(reports)) => Ok(reports),
+            Ok(Err(_)) => ask_all.await,
+            Err(_) => tokio::select! {
+                biased;
+                Ok(reports) = ask_first => Ok(reports),
+                reports = ask_all => reports,
+            },
+        }
+    }
 }

@@ -45,7 +45,7 @@ impl Reader {
         };
         let gather = || self.ask_preferred(members, query, requirement, floor, deadline);
         let gathered = if query.is_quick() {
-            let preferred = || self.preferred.first_of(members);
+            let preferred = || self.preferred.first_of(members.iter());
             let first = preferred();
             self.late_probes.note_read();
             let elsewhere = async {

@@ -120,12 +120,20 @@ impl Coordinator {
         self.inner.reader.session.uncovered_for()
     }
 
-    /// Maintains the coordinator until it ends: looks for clones, and checks the read requirement
-    /// while reads are inexact.
+    /// Maintains the coordinator until it ends: polls the counters' conditions, looks for clones,
+    /// and checks the read requirement while reads are inexact.
     pub async fn maintain(&self, options: MaintainOptions) {
+        let next_round = || tokio::time::sleep(until_next_round(now_ns(), options.interval));
+        // A loop of its own, because a silent counter delays the other one by many seconds.
+        let statuses = async {
+            loop {
+                next_round().await;
+                self.inner.members.poll_statuses().await;
+            }
+        };
         let rounds = async {
             loop {
-                tokio::time::sleep(until_next_round(now_ns(), options.interval)).await;
+                next_round().await;
                 self.inner.reader.session.raise_floor();
                 self.inner.reader.poll_counters(options.timeout).await;
                 self.inner.members.learn_erased().await;
@@ -140,6 +148,7 @@ impl Coordinator {
             }
         };
         tokio::select! {
+            () = statuses => {}
             () = rounds => {}
             () = self.inner.writer.shutdown.stopping() => {}
         }
@@ -156,6 +165,11 @@ impl Coordinator {
         let inner = &self.inner;
         let members = inner.members.member_set();
         let names = members.names();
+        // The barrier would stay in the queue of a counter that is down.
+        let consuming = members.iter().filter(|member| member.takes_barriers());
+        if inner.reader.rounds.is_log_shared() && consuming.count() < names.len() {
+            return Ok(0);
+        }
         let required = inner
             .reader
             .session
@@ -163,7 +177,7 @@ impl Coordinator {
         let reports = self
             .inner
             .reader
-            .collect_reports(&members, Instant::now() + timeout, false, |_| false)
+            .collect_reports(&members, Instant::now() + timeout)
             .await?;
         // A counter that joined meanwhile may have ingested what another counter held.
         if !Arc::ptr_eq(&members, &inner.members.member_set()) {
@@ -220,12 +234,12 @@ impl Coordinator {
         let first = self
             .inner
             .reader
-            .collect_reports(&members, Instant::now() + timeout / 2, false, |_| false)
+            .collect_reports(&members, Instant::now() + timeout / 2)
             .await?;
         let reports = self
             .inner
             .reader
-            .collect_reports(&members, Instant::now() + timeout / 2, false, |_| false)
+            .collect_reports(&members, Instant::now() + timeout / 2)
             .await?;
         if reports.is_empty() {
             return Err(ReadError::NoCounter);
@@ -352,7 +366,7 @@ impl Coordinator {
         let reports = self
             .inner
             .reader
-            .collect_reports(&members, deadline, false, |_| false)
+            .collect_reports(&members, deadline)
             .await?;
         Ok(losses::aftermath(&members.names(), counters, &reports))
     }

@@ -183,7 +183,11 @@ impl World {
 
     /// Polls every counter, as a round of maintenance does.
     async fn poll_counters(&self, timeout: Duration) {
-        self.coordinator.inner.reader.poll_counters(timeout).await;
+        let inner = &self.coordinator.inner;
+        tokio::join!(
+            inner.reader.poll_counters(timeout),
+            inner.members.poll_statuses()
+        );
     }
 }
 

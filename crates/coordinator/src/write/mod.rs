@@ -21,7 +21,7 @@ use admission::{Admission, Submitter, Ticket, waiting_bytes};
 pub(crate) use barriers::Barrier;
 use barriers::Barriers;
 use batcher::{Batcher, Durable, Payload};
-use headcount_log::Log;
+use headcount_log::{Log, Recipients};
 use headcount_model::{GroupedItems, MissedReading, Partition, item_count};
 use headcount_replication::{BarrierEpochs, BatchId, Epoch, Sequence, Token, TokenEntries};
 use headcount_runtime::supervisor::Supervisor;
@@ -205,13 +205,16 @@ impl Writer {
     }
 
     /// Begins to append a barrier.
-    pub(crate) async fn begin_barrier(&self) -> Result<Barrier, WriteError> {
-        self.barriers.begin().await
+    pub(crate) async fn begin_barrier(
+        &self,
+        recipients: Recipients,
+    ) -> Result<Barrier, WriteError> {
+        self.barriers.begin(recipients).await
     }
 
-    /// Appends a barrier and returns its id.
+    /// Appends a barrier for every counter, and returns its id.
     pub(crate) async fn append_barrier(&self) -> Result<BatchId, WriteError> {
-        self.begin_barrier().await?.durable().await
+        self.begin_barrier(Recipients::All).await?.durable().await
     }
 
     pub(crate) async fn write(

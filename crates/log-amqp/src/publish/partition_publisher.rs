@@ -1,11 +1,10 @@
 //! Publishes the batches of one partition one at a time, retrying each until it is confirmed.
 //!
-//! Invariant: a coordinator's batch is confirmed once each counter that it publishes to has a copy
-//! in its queue. Every copy must be acknowledged and none returned: the broker also acknowledges a
+//! Invariant: a coordinator's batch is confirmed once each of its recipients has a copy in its
+//! queue. Every copy must be acknowledged and none returned: the broker also acknowledges a
 //! message that no queue received, but returns it first. A failed attempt is repeated on a new
 //! channel, so that a late confirm is not attributed to another attempt.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,16 +20,12 @@ use super::state::{Append, Publishing};
 use crate::broker::connection::{confirming_channel, publish as publish_to, wait_before};
 use crate::broker::failure_log::remake_advice;
 use crate::broker::{BrokerError, FailureLog, Names, Report};
-use headcount_log::{AppendError, wire};
+use headcount_log::{AppendError, Recipients, wire};
 use headcount_replication::{Batch, BatchId, CounterName};
 use headcount_telemetry::{self as telemetry, traced};
 
 /// How long to wait for queues to be redeclared before publishing anyway.
 const DECLARATION_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// From this depth on, a queue gets no barriers from coordinators. Reads would otherwise fill the
-/// queue of a counter that is down, until posts are refused.
-const BARRIER_DEPTH_MAX: u64 = 100_000;
 
 /// A counter that receives a copy, with its queue.
 type Target = (CounterName, String);
@@ -121,21 +116,19 @@ impl PartitionPublisher {
         opened.unwrap_or(Err(BrokerError::Timeout(wait)))
     }
 
-    fn queues_for(&self, batch: &Batch) -> Cow<'_, [Target]> {
-        if !(self.publishing.is_coordinator && batch.is_barrier()) {
-            return Cow::Borrowed(&self.queues);
-        }
-        for_barrier(&self.queues, &self.publishing.status.borrow().depths)
+    fn queues_of(&self, recipients: &Recipients) -> Vec<&Target> {
+        let is_recipient = |(counter, _): &&Target| recipients.includes(counter.as_str());
+        self.queues.iter().filter(is_recipient).collect()
     }
 
     async fn attempt(
         &self,
         channel: &Channel,
-        queues: &[Target],
+        queues: &[&Target],
         bytes: &[u8],
         noted: &Copies,
     ) -> Outcome {
-        if queues.is_empty() {
+        if self.queues.is_empty() {
             return Outcome::Returned;
         }
         // All copies are published concurrently: each is written to the connection at its first
@@ -177,24 +170,6 @@ impl PartitionPublisher {
     }
 }
 
-/// The queues that get a barrier. If all are deep, a barrier is the only way to an exact read.
-fn for_barrier<'q>(queues: &'q [Target], depths: &[(CounterName, u64)]) -> Cow<'q, [Target]> {
-    let is_deep = |(counter, _): &&Target| {
-        (depths.iter()).any(|(name, depth)| name == counter && *depth >= BARRIER_DEPTH_MAX)
-    };
-    let deep = queues.iter().filter(is_deep).count();
-    if deep == 0 || deep == queues.len() {
-        return Cow::Borrowed(queues);
-    }
-    Cow::Owned(
-        queues
-            .iter()
-            .filter(|target| !is_deep(target))
-            .cloned()
-            .collect(),
-    )
-}
-
 /// Publishes batches in order until all senders of `appends` are dropped.
 pub(super) async fn run(mut publisher: PartitionPublisher, mut appends: mpsc::Receiver<Append>) {
     let mut status = publisher.publishing.status.subscribe();
@@ -208,14 +183,19 @@ pub(super) async fn run(mut publisher: PartitionPublisher, mut appends: mpsc::Re
             }
             append = appends.recv() => append,
         };
-        let Some(Append { batch, done }) = append else {
+        let Some(Append {
+            batch,
+            recipients,
+            done,
+        }) = append
+        else {
             return;
         };
         let BatchId { epoch, sequence } = batch.id();
         let span = tracing::debug_span!("publish",  %epoch, sequence);
         let result = tokio::select! {
             biased;
-            result = traced(span, || publish(&mut publisher, &batch)) => result,
+            result = traced(span, || publish(&mut publisher, &batch, &recipients)) => result,
             refused = status.wait_for(|status| status.fatal.is_some()) => {
                 let why = refused.ok().and_then(|status| status.fatal.clone());
                 Err(AppendError::Refused(why.unwrap_or_default()))
@@ -226,7 +206,11 @@ pub(super) async fn run(mut publisher: PartitionPublisher, mut appends: mpsc::Re
     }
 }
 
-async fn publish(publisher: &mut PartitionPublisher, batch: &Batch) -> Result<(), AppendError> {
+async fn publish(
+    publisher: &mut PartitionPublisher,
+    batch: &Batch,
+    recipients: &Recipients,
+) -> Result<(), AppendError> {
     let bytes = wire::encode(batch);
     let mut history = History::default();
     let mut failures = 0;
@@ -237,7 +221,8 @@ async fn publish(publisher: &mut PartitionPublisher, batch: &Batch) -> Result<()
         if publisher.targets.has_changed().unwrap_or(false) {
             publisher.adopt();
         }
-        let (copies, queues) = (Copies::default(), publisher.queues_for(batch));
+        let copies = Copies::default();
+        let queues = publisher.queues_of(recipients);
         let outcome = publisher.attempt(&channel, &queues, &bytes, &copies).await;
         let step = next_step(&outcome, publisher.publishing.is_coordinator, history);
         if step == NextStep::Durable {
@@ -338,30 +323,12 @@ impl Copies {
     }
 
     /// The counters whose queues have not confirmed.
-    fn lacking<'a>(&self, queues: &'a [Target]) -> Vec<&'a CounterName> {
+    fn lacking<'a>(&self, queues: &[&'a Target]) -> Vec<&'a CounterName> {
         let confirmed = self.0.load(Ordering::Relaxed);
         let first = queues.iter().take(u64::BITS as usize).enumerate();
         first
             .filter(|(at, _)| confirmed & (1 << at) == 0)
             .map(|(_, (counter, _))| counter)
             .collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_barrier_skips_deep_queues_unless_all_are_deep() {
-        let names = ["c1", "c2"].map(|name| CounterName::new(name).unwrap());
-        let queues = names.clone().map(|name| (name, String::new()));
-        let chosen = |depths: [u64; 2]| {
-            let depths = Vec::from_iter(names.iter().cloned().zip(depths));
-            for_barrier(&queues, &depths).into_owned()
-        };
-        assert_eq!(chosen([0, BARRIER_DEPTH_MAX - 1]), queues);
-        assert_eq!(chosen([0, BARRIER_DEPTH_MAX]), queues[..1]);
-        assert_eq!(chosen([BARRIER_DEPTH_MAX; 2]), queues);
     }
 }

@@ -20,7 +20,7 @@ use crate::broker::connection::{confirming_channel, publish};
 use crate::broker::{Broker, BrokerError, Dialer, Link, LinkEvent, Names};
 use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
 use crate::options::{AmqpOptions, Layout, NamedCounters};
-use headcount_log::{AppendError, Log, wire};
+use headcount_log::{AppendError, Log, Recipients, wire};
 use headcount_model::NewItems;
 use headcount_replication::{Batch, BatchId, CounterName};
 use headcount_runtime::supervisor::{Ended, Task};
@@ -118,16 +118,33 @@ impl AmqpLog {
     pub fn status(&self) -> watch::Receiver<LogStatus> {
         self.status.clone()
     }
+
+    async fn publish(&self, batch: Arc<Batch>, recipients: Recipients) -> Result<(), AppendError> {
+        let (done, confirmed) = oneshot::channel();
+        let append = Append {
+            batch,
+            recipients,
+            done,
+        };
+        let sent = self.appends.send(append).await;
+        sent.map_err(|_| AppendError::OutcomeUnknown)?;
+        confirmed.await.map_err(|_| AppendError::OutcomeUnknown)?
+    }
 }
 
 impl Log for AmqpLog {
     async fn append(&self, batch: Arc<Batch>) -> Result<Option<NewItems>, AppendError> {
-        let (done, confirmed) = oneshot::channel();
-        let sent = self.appends.send(Append { batch, done }).await;
-        sent.map_err(|_| AppendError::OutcomeUnknown)?;
-        confirmed.await.map_err(|_| AppendError::OutcomeUnknown)??;
+        self.publish(batch, Recipients::All).await?;
         // The counters have not applied the batch yet, so the new items are unknown.
         Ok(None)
+    }
+
+    async fn append_barrier(
+        &self,
+        barrier: Arc<Batch>,
+        recipients: Recipients,
+    ) -> Result<(), AppendError> {
+        self.publish(barrier, recipients).await
     }
 }
 

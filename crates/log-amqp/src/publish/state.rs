@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::options::{AmqpOptions, NamedCounters};
 use crate::peers::Nodes;
-use headcount_log::{Agreement, AppendError};
+use headcount_log::{Agreement, AppendError, Recipients};
 use headcount_replication::{Batch, CounterName};
 use headcount_runtime::timers::TIMERS;
 use headcount_telemetry as telemetry;
@@ -78,6 +78,7 @@ pub struct LogStatus {
 
 pub(super) struct Append {
     pub batch: Arc<Batch>,
+    pub recipients: Recipients,
     pub done: oneshot::Sender<Result<(), AppendError>>,
 }
 
