@@ -1,16 +1,15 @@
 //! What a coordinator announces about its batches, and what it concludes from hearing itself.
 //!
-//! Invariant: an append of a batch returns only when no other coordinator can give an exact answer
-//! without that batch (docs/adr/0035-exact-at-any-coordinator.md).
+//! Invariant: a batch is announced only after the broker has confirmed it, and silence counts as
+//! evidence only on a broker of one node (docs/adr/0035-exact-at-any-coordinator.md).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
-use headcount_coordinator::{Audibility, Hearing};
+use headcount_coordinator::Hearing;
 use headcount_log::{AppendError, Log, Recipients};
 use headcount_log_amqp::{AmqpLog, Announcement, Confirmed, HeardNode, Nodes, Role};
 use headcount_model::NewItems;
@@ -25,7 +24,6 @@ pub(crate) struct Announced {
     has_several_nodes: bool,
     /// The sequence of the last confirmed batch.
     confirmed: AtomicU64,
-    audibility: Mutex<Audibility>,
 }
 
 impl Announced {
@@ -35,7 +33,6 @@ impl Announced {
             started: Instant::now(),
             has_several_nodes: broker_addresses > 1,
             confirmed: AtomicU64::new(0),
-            audibility: Mutex::default(),
         })
     }
 
@@ -49,24 +46,20 @@ impl Announced {
         }
     }
 
+    /// When this coordinator's latest announcement among `nodes` was sent, and when it came back.
+    pub(crate) fn echo(&self, nodes: &Nodes) -> Option<(Instant, Instant)> {
+        let echo = coordinators(nodes).find(|node| self.is_own(node))?;
+        let uptime = Duration::from_millis(echo.announcement.uptime_ms);
+        let sent_at = self.started.checked_add(uptime)?;
+        // A clone of this process may have run for longer.
+        (sent_at <= echo.seen_at).then_some((sent_at, echo.seen_at))
+    }
+
     /// Takes the announcements of a subscription that has lasted since `listening_since`. Returns
     /// `None` unless silence proves that there is no other coordinator.
     pub(crate) fn hear(&self, nodes: &Nodes, listening_since: Option<Instant>) -> Option<Hearing> {
-        let coordinators = nodes
-            .values()
-            .filter(|node| node.announcement.role == Role::Coordinator);
-        let is_own = |node: &&HeardNode| node.announcement.epoch == Some(self.epoch);
-        let echo = coordinators.clone().find(is_own)?;
-        let sent_at = self
-            .started
-            .checked_add(Duration::from_millis(echo.announcement.uptime_ms));
-        // A clone of this process may have run for longer.
-        let echo_sent_at = sent_at.filter(|sent_at| *sent_at <= echo.seen_at)?;
-        self.audibility.lock().note_echo(echo_sent_at, echo.seen_at);
-        if self.has_several_nodes {
-            return None;
-        }
-        let others = coordinators.filter(|node| !is_own(node));
+        let (echo_sent_at, _) = self.echo(nodes).filter(|_| !self.has_several_nodes)?;
+        let others = coordinators(nodes).filter(|node| !self.is_own(node));
         let quiet_since = others
             .map(|node| node.seen_at)
             .fold(listening_since?, Instant::max);
@@ -75,6 +68,15 @@ impl Announced {
             echo_sent_at,
         })
     }
+
+    fn is_own(&self, node: &HeardNode) -> bool {
+        node.announcement.epoch == Some(self.epoch)
+    }
+}
+
+fn coordinators(nodes: &Nodes) -> impl Iterator<Item = &HeardNode> {
+    let all = nodes.values();
+    all.filter(|node| node.announcement.role == Role::Coordinator)
 }
 
 /// A coordinator's log.
@@ -86,17 +88,9 @@ pub(crate) struct AnnouncedLog {
 
 impl Log for AnnouncedLog {
     async fn append(&self, batch: Arc<Batch>) -> Result<Option<NewItems>, AppendError> {
-        let (id, is_barrier) = (batch.id(), batch.is_barrier());
-        let has_content = batch.item_count() > 0 || !is_barrier && *batch != Batch::sentinel(id);
+        let sequence = batch.id().sequence;
         let new = self.log.append(batch).await?;
-        let (announced, now) = (&self.announced, Instant::now());
-        if !is_barrier {
-            announced.confirmed.store(id.sequence, Ordering::Relaxed);
-        }
-        let at = announced.audibility.lock().acknowledges_at(now);
-        if has_content && at > now {
-            sleep_until(at).await;
-        }
+        self.announced.confirmed.store(sequence, Ordering::Relaxed);
         Ok(new)
     }
 
@@ -127,11 +121,11 @@ mod tests {
                 announcement,
                 seen_at,
             };
-            let hearing = announced.hear(&Nodes::from([("k".to_owned(), echo)]), Some(seen_at));
+            let nodes = Nodes::from([("k".to_owned(), echo)]);
+            let hearing = announced.hear(&nodes, Some(seen_at));
             assert_eq!(hearing.is_some(), is_evidence, "{addresses}");
             // Either way, the echo soon spares posts their wait.
-            let later = seen_at + Duration::from_secs(3);
-            assert_eq!(announced.audibility.lock().acknowledges_at(later), later);
+            assert!(announced.echo(&nodes).is_some(), "{addresses}");
         }
     }
 }

@@ -123,8 +123,10 @@ impl CoordinatorNode {
             Task::Members,
             membership.follow(presence.nodes(), log.status()),
         );
-        let sentinels =
-            spawn_background_tasks(&supervisor, &coordinator, &log, settings.queue_messages_max);
+        let limit = settings.queue_messages_max;
+        let following = follow_log(log.status(), presence.alarm(), coordinator.clone(), limit);
+        supervisor.spawn(Task::LogState, following);
+        let sentinels = spawn_background_tasks(&supervisor, &coordinator, &log);
         Self {
             coordinator,
             conflicts: Some(conflicts),
@@ -307,6 +309,9 @@ impl Membership {
     fn update(&self, nodes: &Nodes) {
         let coordinator = &self.coordinator;
         coordinator.note_neighbours(nodes.values().filter_map(neighbour).collect());
+        if let Some((sent_at, received_at)) = self.announced.echo(nodes) {
+            coordinator.note_echo(sent_at, received_at);
+        }
         coordinator.note_hearing(self.announced.hear(nodes, *self.listening_since.borrow()));
         // Before a counter becomes a member, so that no answer lacks what that counter expects.
         confirmed(nodes).for_each(|(epoch, sequence)| coordinator.note_confirmed(epoch, sequence));
@@ -359,9 +364,11 @@ fn neighbour(heard: &HeardNode) -> Option<Neighbour> {
     })
 }
 
-/// Passes each change of the log's state to the coordinator.
+/// Passes each change of the log's state to the coordinator. The broker tells only connections that
+/// publish of an `alarm`, so the announcer may be the only one to know.
 async fn follow_log(
     mut status: watch::Receiver<LogStatus>,
+    mut alarm: watch::Receiver<bool>,
     coordinator: Coordinator,
     queue_messages_max: u64,
 ) -> Ended {
@@ -374,28 +381,34 @@ async fn follow_log(
                 });
             }
             coordinator.set_agreement(status.agreement.clone());
-            log_state(&status, queue_messages_max)
+            log_state(&status, *alarm.borrow_and_update(), queue_messages_max)
         };
         if state != coordinator.log_state() {
             tracing::info!(
                 connected = state.connected,
                 writable = state.writable,
+                confirms = state.confirms,
                 lagging = state.lagging,
                 "broker state changed"
             );
             coordinator.set_log_state(state);
         }
-        if status.changed().await.is_err() {
+        let changed = tokio::select! {
+            Ok(()) = alarm.changed() => Ok(()),
+            changed = status.changed() => changed,
+        };
+        if changed.is_err() {
             return Ended::Done;
         }
     }
 }
 
-fn log_state(status: &LogStatus, queue_messages_max: u64) -> LogState {
+fn log_state(status: &LogStatus, has_alarm: bool, queue_messages_max: u64) -> LogState {
     let longest = status.depths.iter().max_by_key(|(_, messages)| *messages);
     LogState {
         connected: status.connected,
-        writable: !status.blocked,
+        writable: !status.blocked && !has_alarm,
+        confirms: !status.unconfirmed,
         lagging: longest
             .filter(|(_, messages)| *messages > queue_messages_max)
             .map(|(name, _)| name.to_string()),
@@ -428,10 +441,7 @@ fn spawn_background_tasks(
     supervisor: &Supervisor,
     coordinator: &Coordinator,
     log: &AmqpLog,
-    queue_messages_max: u64,
 ) -> Arc<SentinelSender> {
-    let follow_log = follow_log(log.status(), coordinator.clone(), queue_messages_max);
-    supervisor.spawn(Task::LogState, follow_log);
     let starting = coordinator.clone();
     supervisor.spawn(Task::StartupRead, async move {
         starting.run_start(START_TIMEOUT, START_PAUSE).await;

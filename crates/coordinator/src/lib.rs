@@ -23,9 +23,10 @@ mod write;
 
 use std::sync::Arc;
 use std::time::Duration;
-pub use write::admission::{AdmissionLimits, LogState, Sender};
+pub use write::admission::{AdmissionLimits, LogOutage, LogState, Sender};
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use headcount_log::{Agreement, Log};
 use headcount_model::{GroupedItems, Growth};
@@ -43,7 +44,7 @@ pub use membership::neighbours::{Neighbour, SILENCE_MAX};
 pub use membership::queue_placement::QueuePlacement;
 pub use partitions::{CounterPurge, EraseError, PartitionedCoordinator};
 pub use read::shares::Lane;
-pub use read::{Audibility, Consistency, Hearing, Read, ReadError, ReadOptions};
+pub use read::{Consistency, Doubt, Hearing, Read, ReadError, ReadOptions};
 pub use repair::losses::{Aftermath, StillIncomplete};
 pub use repair::sentinels::Sentinels;
 pub use repair::{AcceptLossError, MaintainOptions};
@@ -123,6 +124,16 @@ impl Coordinator {
     /// Whether the startup read has succeeded.
     pub fn is_started(&self) -> bool {
         self.inner.reader.is_started()
+    }
+
+    /// Why default reads are not exact at the moment, as far as this coordinator knows.
+    pub fn doubt(&self) -> Option<Doubt> {
+        self.inner.reader.doubt()
+    }
+
+    /// Whether posts wait because other coordinators may not have heard of this one.
+    pub fn delays_posts(&self) -> bool {
+        self.inner.writer.acknowledgement_delayed_until().is_some()
     }
 
     /// Whether posts are admitted.
@@ -261,9 +272,10 @@ impl Coordinator {
     }
 
     /// Declares that other coordinators can append to the log. A default read then takes a barrier,
-    /// unless [announcements](Self::note_hearing) prove that there is no other. The log must delay
-    /// appends by [`Audibility`].
+    /// unless [announcements](Self::note_hearing) prove that there is no other. Posts wait while
+    /// no [echo](Self::note_echo) proves that the others hear this coordinator.
     pub fn share_log(&self) {
+        self.inner.writer.audibility.get_or_init(Mutex::default);
         let Inner {
             reader, supervisor, ..
         } = &*self.inner;
@@ -271,6 +283,13 @@ impl Coordinator {
             Task::ReadRounds,
             reader.rounds.start(Arc::downgrade(reader)),
         );
+    }
+
+    /// Notes that an announcement of this coordinator has come back from the broker.
+    pub fn note_echo(&self, sent_at: Instant, received_at: Instant) {
+        if let Some(audibility) = self.inner.writer.audibility.get() {
+            audibility.lock().note_echo(sent_at, received_at);
+        }
     }
 
     /// Stores what the subscription to announcements shows; `None` while it shows nothing.

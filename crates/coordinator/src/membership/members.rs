@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::busy::LateCounter;
+use super::condition::Condition;
 use super::erased::KnownErased;
 use super::lag::{LagChange, LagClock, OwnBatches};
 use super::member::{Member, NoStatus};
@@ -91,6 +92,19 @@ pub(crate) struct MemberSet {
 impl MemberSet {
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Member> {
         self.present.values().map(Arc::as_ref)
+    }
+
+    /// The counters that answered the last poll, or all if none did.
+    pub(crate) fn without_silent(&self) -> Self {
+        let mut present = self.present.clone();
+        let answers = |member: &Member| member.condition() != Condition::Silent;
+        if self.iter().any(answers) {
+            present.retain(|_, member| answers(member));
+        }
+        Self {
+            configured: self.configured.clone(),
+            present,
+        }
     }
 
     /// All names in order, whether or not their counters were seen.

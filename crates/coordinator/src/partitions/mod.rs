@@ -147,6 +147,12 @@ impl PartitionedCoordinator {
         self.parts.iter().all(Coordinator::is_started)
     }
 
+    /// Whether the posts of some partition wait, because other coordinators may not have heard of
+    /// this one.
+    pub fn delays_posts(&self) -> bool {
+        self.parts.iter().any(Coordinator::delays_posts)
+    }
+
     /// Whether posts are admitted.
     pub fn is_open(&self) -> bool {
         self.parts.iter().all(Coordinator::is_open)
@@ -168,6 +174,7 @@ impl PartitionedCoordinator {
         let worse = |one: LogState, other: LogState| LogState {
             connected: one.connected && other.connected,
             writable: one.writable && other.writable,
+            confirms: one.confirms && other.confirms,
             lagging: one.lagging.or(other.lagging),
         };
         states.reduce(worse).unwrap_or_default()

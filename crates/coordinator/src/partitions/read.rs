@@ -159,6 +159,7 @@ impl PartitionedCoordinator {
         let tokens = options.after.iter();
         let options = ReadOptions {
             after: Vec::from_iter(tokens.filter_map(|token| token.in_partition(partition))),
+            waits_in_doubt: options.waits_in_doubt,
             ..ReadOptions::new(options.consistency, options.timeout)
         };
         let narrowed = query.narrowed(self.partitioning, partition);

@@ -54,7 +54,7 @@ struct Gathering {
 
 struct Round {
     number: u64,
-    terms: (Consistency, Duration),
+    terms: (Consistency, Duration, bool),
     /// The leader's tenants, followed by each follower's tenants.
     tenants: Vec<TenantName>,
     /// For each follower, the index of its first tenant in `tenants`, and its reply channel.
@@ -99,7 +99,7 @@ impl Rounds {
     }
 
     fn join(&self, tenants: &[TenantName], options: &ReadOptions) -> Role<'_> {
-        let terms = (options.consistency, options.timeout);
+        let terms = (options.consistency, options.timeout, options.waits_in_doubt);
         let mut gathering = self.gathering.lock();
         let fits = |round: &&mut Round| {
             round.terms == terms && round.tenants.len() + tenants.len() <= ROUND_TENANTS_MAX

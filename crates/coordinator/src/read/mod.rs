@@ -1,12 +1,14 @@
 //! The read path. [`Reader::read`] is the only entry point. It determines what the answer must
 //! cover (`requirement.rs`, `rounds.rs`), queries one counter and, if that is not enough, the
-//! others (`hedging.rs`, `fanout.rs`), and combines their answers (`combine.rs`).
+//! others (`hedging.rs`, `fanout.rs`), and combines their answers (`combine.rs`). While waiting
+//! is known to be futile, it hardly waits (`doubt.rs`).
 //!
 //! Invariant: an answer is exact only if it covers everything that its consistency requires. Exact
 //! answers of one coordinator never go backwards.
 
 mod cold_epochs;
 pub(crate) mod combine;
+mod doubt;
 mod fanout;
 mod hedging;
 pub(crate) mod metrics;
@@ -18,20 +20,22 @@ pub(crate) mod shares;
 mod solitude;
 
 use combine::Selection;
+pub use doubt::Doubt;
 use hedging::{HedgeBudget, ListingTime, PreferredCounter};
 pub(super) use reports::CounterReport;
 use requirement::SessionRequirement;
 use rounds::Rounds;
-pub use solitude::{Audibility, Hearing};
+pub use solitude::Hearing;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
-use crate::membership::members::Members;
+use crate::membership::members::{MemberSet, Members};
 use crate::write::Writer;
 use headcount_model::{Horizon, Partition};
 use headcount_replication::Token;
@@ -74,6 +78,8 @@ pub struct ReadOptions {
     pub after: Vec<Token>,
     /// How long to wait for an answer that meets these requirements.
     pub timeout: Duration,
+    /// Whether to use the whole timeout even while there is a [`Doubt`]. A strong read always does.
+    pub waits_in_doubt: bool,
     /// Once the caller may have left: how long each further step of a plan may still wait.
     pub patience: Option<watch::Receiver<Option<Duration>>>,
 }
@@ -85,6 +91,7 @@ impl ReadOptions {
             consistency,
             after: Vec::new(),
             timeout,
+            waits_in_doubt: true,
             patience: None,
         }
     }
@@ -157,6 +164,24 @@ pub enum ReadError {
     Expired(Horizon),
 }
 
+/// When a read stops to wait.
+#[derive(Debug, Clone, Copy)]
+struct ReadDeadlines {
+    /// For a counter to cover the requirement.
+    coverage: Instant,
+    /// For the counters' answers, whatever they cover.
+    answer: Instant,
+}
+
+impl ReadDeadlines {
+    const fn at(deadline: Instant) -> Self {
+        Self {
+            coverage: deadline,
+            answer: deadline,
+        }
+    }
+}
+
 /// The reading half of a coordinator.
 pub(crate) struct Reader {
     writer: Arc<Writer>,
@@ -164,6 +189,8 @@ pub(crate) struct Reader {
     pub session: SessionRequirement,
     pub rounds: Rounds,
     pub metrics: Metrics,
+    /// Why the last probe was not exact.
+    probed: Mutex<Option<Doubt>>,
     preferred: PreferredCounter,
     hedges: HedgeBudget,
     /// Separate, so that one slow tenant does not use up the hedges of all reads.
@@ -185,6 +212,7 @@ impl Reader {
             members,
             rounds: Rounds::default(),
             metrics: Metrics::new(),
+            probed: Mutex::default(),
             preferred: PreferredCounter::default(),
             hedges: HedgeBudget::default(),
             late_probes: HedgeBudget::default(),
@@ -241,6 +269,10 @@ impl Reader {
             // Boxed, so that this rare path does not enlarge the future.
             Box::pin(self.wait_for_start(deadline.min(self.startup_ends_at))).await;
         }
+        let may_hurry = !options.waits_in_doubt && options.consistency != Consistency::Strong;
+        if may_hurry && self.is_waiting_futile() {
+            return Box::pin(self.read_in_doubt(query, options, deadline)).await;
+        }
         if options.consistency == Consistency::Session && !self.rounds.is_current(now) {
             return Box::pin(self.read_after_round(query, options, deadline)).await;
         }
@@ -252,7 +284,9 @@ impl Reader {
             // The barrier may have used up the timeout, and the counters still need time to answer.
             deadline = deadline.max(Instant::now());
         }
-        self.read_covering(query, options, &requirement, deadline)
+        let members = self.members.member_set();
+        let deadlines = ReadDeadlines::at(deadline);
+        self.read_covering(query, options, &requirement, &members, deadlines)
             .await
     }
 
@@ -266,8 +300,9 @@ impl Reader {
         let read = async || {
             let mut requirement = self.requirement(options, deadline).await?;
             requirement.wait = deadline - Instant::now();
-            let deadline = deadline.max(Instant::now());
-            (self.read_covering(query, options, &requirement, deadline)).await
+            let members = self.members.member_set();
+            let deadlines = ReadDeadlines::at(deadline.max(Instant::now()));
+            (self.read_covering(query, options, &requirement, &members, deadlines)).await
         };
         let has_passed = self.rounds.pass(deadline).await;
         let mut answer = read().await?;
@@ -287,7 +322,8 @@ impl Reader {
         query: &Q,
         options: &ReadOptions,
         requirement: &ReadRequirement,
-        deadline: Instant,
+        members: &MemberSet,
+        deadlines: ReadDeadlines,
     ) -> Result<Read<Q::Value>, ReadError> {
         let session = &self.session;
         let floor = match options.consistency {
@@ -297,15 +333,16 @@ impl Reader {
         // A client's token may require anything, so a read with a token says nothing about whether
         // the session's requirement can be met.
         let is_session = floor.is_some() && options.after.is_empty();
-        let members = self.members.member_set();
-        let ask = |member| self.ask(member, query, requirement, floor.as_deref(), deadline);
+        let floor = floor.as_deref();
+        let ask = |member| self.ask(member, query, requirement, floor, deadlines.coverage);
         let timed = Q::IS_LISTING.then(|| (&self.listing_time, Instant::now()));
-        let left = || deadline.saturating_duration_since(Instant::now());
+        let left = || deadlines.answer.saturating_duration_since(Instant::now());
         let delay = timed.map_or(HEDGE_DELAY, |(last, _)| last.hedge_delay(left()));
         let gathered = if Q::WORK_TIME_MAX.is_zero() {
-            self.hedged_query(&members, delay, deadline, ask).await
+            self.hedged_query(members, delay, deadlines.answer, ask)
+                .await
         } else {
-            Box::pin(self.scan(&members, query, requirement, floor.as_deref(), deadline)).await
+            Box::pin(self.scan(members, query, requirement, floor, deadlines)).await
         };
         timed.inspect(|(last, began)| last.note(began.elapsed()));
         let selection = match gathered {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Consistency, CounterReport, ReadError, ReadOptions, Reader};
+use super::{Consistency, CounterReport, ReadDeadlines, ReadError, ReadOptions, Reader};
 use crate::membership::floor::Floor;
 use crate::membership::members::MemberSet;
 use crate::write::Barrier;
@@ -100,7 +100,9 @@ impl Reader {
             cold: ColdEpochs::Digest,
             ..ReadRequirement::default()
         };
-        let read = self.read_covering(&nothing, &options, &requirement, deadline);
+        let members = self.members.member_set();
+        let deadlines = ReadDeadlines::at(deadline);
+        let read = self.read_covering(&nothing, &options, &requirement, &members, deadlines);
         Box::pin(read).await.map(drop)
     }
 

@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::hedging::HEDGE_DELAY;
-use super::{ReadError, Reader, Selection};
+use super::{ReadDeadlines, ReadError, Reader, Selection};
 use crate::membership::floor::Floor;
 use crate::membership::member::Member;
 use crate::membership::members::MemberSet;
@@ -27,7 +27,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 const WATCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Reader {
-    /// Gathers answers to a query that takes long. `deadline` limits the wait for a counter that
+    /// Gathers answers to a query that takes long. `deadlines` limit the wait for a counter that
     /// covers the requirement, not the work.
     pub(super) async fn scan<Q: ListedQuery>(
         &self,
@@ -35,13 +35,14 @@ impl Reader {
         query: &Q,
         requirement: &ReadRequirement,
         floor: Option<&Floor>,
-        deadline: Instant,
+        deadlines: ReadDeadlines,
     ) -> Result<Selection<Q::Value>, ReadError> {
+        let deadline = deadlines.coverage;
         let probe = async || {
             let (nothing, requirement) = (CountsQuery(Arc::new([])), until(deadline, requirement));
             let ask = |member| self.ask(member, &nothing, &requirement, floor, deadline);
             // As a side effect, the probe makes a covering counter the preferred counter.
-            Box::pin(self.hedged_query(members, HEDGE_DELAY, deadline, ask)).await
+            Box::pin(self.hedged_query(members, HEDGE_DELAY, deadlines.answer, ask)).await
         };
         let gather = || self.ask_preferred(members, query, requirement, floor, deadline);
         let gathered = if query.is_quick() {

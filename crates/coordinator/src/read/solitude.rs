@@ -2,21 +2,18 @@
 //! (docs/adr/0035-exact-at-any-coordinator.md).
 //!
 //! Invariant: while [`Solitude::is_alone`], no other coordinator has acknowledged a batch that the
-//! last round lacks. The other coordinator would have waited by [`Audibility`] until that round was
-//! too old, or until this coordinator had heard it.
+//! last round lacks. The other coordinator would have waited (`write/audibility.rs`) until that
+//! round was too old, or until this coordinator had heard it.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::write::audibility::HEARD_FOR;
+
 /// How long a round and an echo each prove that a coordinator is alone. Nodes announce themselves
 /// every second.
 const LEASE: Duration = Duration::from_millis(1_500);
-/// How long an unheard coordinator delays an acknowledgement. The excess over [`LEASE`] allows for
-/// the broker's routing.
-const NOTICE: Duration = Duration::from_secs(2);
-/// For how long after it was sent an announcement keeps other coordinators from being alone.
-const HEARD_FOR: Duration = Duration::from_secs(5);
 
 /// What a coordinator's subscription to announcements has shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,47 +48,11 @@ impl Solitude {
     }
 }
 
-/// The time in which no other coordinator can believe that it is alone, because it has either heard
-/// this one, or has not heard itself for too long.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Audibility(Option<(Instant, Instant)>);
-
-impl Audibility {
-    /// Notes that an announcement of this coordinator has come back from the broker.
-    pub fn note_echo(&mut self, sent_at: Instant, received_at: Instant) {
-        let (from, until) = (received_at + NOTICE, sent_at + HEARD_FOR);
-        self.0 = Some(match self.0 {
-            Some((earlier, end)) if from <= end => (earlier.min(from), end.max(until)),
-            _ => (from, until),
-        });
-    }
-
-    /// When a batch that the log confirmed at `confirmed_at` may be acknowledged. Without
-    /// announcements, that is when every round that lacks the batch is too old.
-    pub fn acknowledges_at(self, confirmed_at: Instant) -> Instant {
-        match self.0 {
-            Some((from, until)) if confirmed_at.max(from) < until => confirmed_at.max(from),
-            _ => confirmed_at + NOTICE,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::write::audibility::Audibility;
     use proptest::prelude::*;
-
-    #[test]
-    fn a_coordinator_that_is_heard_acknowledges_at_once() {
-        let (start, mut audibility) = (Instant::now(), Audibility::default());
-        let at = |ms| start + Duration::from_millis(ms);
-        assert_eq!(audibility.acknowledges_at(at(100)), at(2_100));
-        for sent in [0, 1_000, 2_000, 3_000] {
-            audibility.note_echo(at(sent), at(sent + 10));
-        }
-        let delays = [500, 2_010, 7_999, 8_000].map(|ms| audibility.acknowledges_at(at(ms)));
-        assert_eq!(delays, [2_010, 2_010, 7_999, 10_000].map(at));
-    }
 
     #[test]
     fn solitude_needs_silence_a_recent_round_and_a_recent_echo() {

@@ -120,8 +120,8 @@ impl Coordinator {
         self.inner.reader.session.uncovered_for()
     }
 
-    /// Maintains the coordinator until it ends: polls the counters' conditions, looks for clones,
-    /// and checks the read requirement while reads are inexact.
+    /// Maintains the coordinator until it ends: polls the counters' conditions, probes whether
+    /// reads are exact, looks for clones, and checks the read requirement while reads are inexact.
     pub async fn maintain(&self, options: MaintainOptions) {
         let next_round = || tokio::time::sleep(until_next_round(now_ns(), options.interval));
         // A loop of its own, because a silent counter delays the other one by many seconds.
@@ -149,6 +149,7 @@ impl Coordinator {
         };
         tokio::select! {
             () = statuses => {}
+            () = self.inner.reader.probe_always(next_round) => {}
             () = rounds => {}
             () = self.inner.writer.shutdown.stopping() => {}
         }
@@ -305,7 +306,7 @@ impl Coordinator {
                 completes = ?record.completes,
                 "appending loss acceptance record"
             );
-            let appended = writer.batcher.enqueue(Payload::Acceptance(record), None);
+            let appended = writer.append(Payload::Acceptance(record), None);
             let appended = tokio::time::timeout(writer.options.accept_timeout, appended);
             let appended = appended.await.map_err(|_| WriteError::TimedOut)?;
             last = Some(appended?.sequence);

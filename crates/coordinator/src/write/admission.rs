@@ -97,6 +97,8 @@ pub struct LogState {
     pub connected: bool,
     /// Whether the log accepts appends. It does not while its broker is short of memory or disk.
     pub writable: bool,
+    /// Whether the log confirms appends in time. If not, posts wait for it, up to the limits.
+    pub confirms: bool,
     /// The counter with the longest queue, if that queue exceeds its limit.
     pub lagging: Option<String>,
 }
@@ -106,7 +108,32 @@ impl Default for LogState {
         Self {
             connected: true,
             writable: true,
+            confirms: true,
             lagging: None,
+        }
+    }
+}
+
+/// Why the log takes nothing: neither batches, nor the barriers of exact reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogOutage {
+    /// The broker is not reachable.
+    Disconnected,
+    /// The broker is short of memory or disk.
+    Alarm,
+    /// The broker has not confirmed an append for seconds.
+    Unconfirmed,
+}
+
+impl LogState {
+    /// Why the log takes nothing, if so.
+    pub fn outage(&self) -> Option<LogOutage> {
+        if !self.connected {
+            Some(LogOutage::Disconnected)
+        } else if !self.writable {
+            Some(LogOutage::Alarm)
+        } else {
+            (!self.confirms).then_some(LogOutage::Unconfirmed)
         }
     }
 }

@@ -4,20 +4,23 @@
 //! distinguishes a rejection from an unknown outcome.
 
 pub(crate) mod admission;
+pub(crate) mod audibility;
 pub(crate) mod barriers;
 pub(crate) mod batcher;
 mod fair_queue;
 
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use thiserror::Error;
+use tokio::time::{Instant, sleep_until};
 
 use crate::CoordinatorOptions;
 use crate::shutdown::Shutdown;
 use admission::{Admission, Submitter, Ticket, waiting_bytes};
+use audibility::Audibility;
 pub(crate) use barriers::Barrier;
 use barriers::Barriers;
 use batcher::{Batcher, Durable, Payload};
@@ -141,6 +144,8 @@ pub(crate) struct Writer {
     pub admission: Arc<Mutex<Admission>>,
     pub batcher: Batcher,
     pub shutdown: Arc<Shutdown>,
+    /// Set only if other coordinators can append to the log.
+    pub audibility: OnceLock<Mutex<Audibility>>,
     /// Counts acknowledged items.
     accepted: metrics::Counter,
     /// Whether the log reports which items were new.
@@ -184,6 +189,7 @@ impl Writer {
             batcher,
             barriers,
             shutdown,
+            audibility: OnceLock::new(),
             accepted: metrics::counter!(telemetry::ITEMS_ACCEPTED),
         }
     }
@@ -202,6 +208,28 @@ impl Writer {
     pub(crate) fn waiting(&self) -> (usize, usize) {
         let admission = self.admission.lock();
         (admission.posts, admission.bytes)
+    }
+
+    /// Until when a batch that is durable now must wait for its acknowledgement, if at all.
+    pub(crate) fn acknowledgement_delayed_until(&self) -> Option<Instant> {
+        let audibility = self.audibility.get()?;
+        let now = Instant::now();
+        Some(audibility.lock().acknowledges_at(now)).filter(|at| *at > now)
+    }
+
+    /// Makes `payload` durable, and waits until it may be acknowledged. Later batches are appended
+    /// meanwhile, so their waits overlap.
+    pub(crate) async fn append(
+        &self,
+        payload: Payload,
+        ticket: Option<Arc<Ticket>>,
+    ) -> Result<Durable, WriteError> {
+        let durable = self.batcher.enqueue(payload, ticket).await?;
+        if let Some(at) = self.acknowledgement_delayed_until() {
+            // Boxed, so that this rare path does not enlarge the future.
+            Box::pin(sleep_until(at)).await;
+        }
+        Ok(durable)
     }
 
     /// Begins to append a barrier.
@@ -256,10 +284,7 @@ impl Writer {
         let written = match admitted {
             Ok(ticket) => {
                 // Pinned here because moving the future into the timeout would copy it twice.
-                let durable = pin!(
-                    self.batcher
-                        .enqueue(Payload::Items(items), Some(Arc::new(ticket)))
-                );
+                let durable = pin!(self.append(Payload::Items(items), Some(Arc::new(ticket))));
                 let durable = tokio::time::timeout(timeout, durable).await;
                 durable.unwrap_or(Err(WriteError::TimedOut))
             }

@@ -185,9 +185,11 @@ impl QueryParams {
             }
         };
         let after = self.tokens(partitioning)?;
-        let timeout_ms = self.number(TIMEOUT_MS)?.unwrap_or(TIMEOUT_MS_DEFAULT);
+        let asked_ms = self.number(TIMEOUT_MS)?;
+        let timeout_ms = asked_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
         Ok(ReadOptions {
             after,
+            waits_in_doubt: asked_ms.is_some(),
             ..ReadOptions::new(consistency, Duration::from_millis(timeout_ms as u64))
         })
     }

@@ -18,7 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior, sleep};
 use super::signing::{scope, signature, signed};
 use super::subscription::{stay_bound, subscribe};
 use super::verification::Verifier;
-use crate::broker::{Broker, BrokerError, Dialer};
+use crate::broker::{Broker, BrokerError, Dialer, Link, LinkEvent};
 use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
 use crate::identity::{layout, sealing};
 use crate::options::AmqpOptions;
@@ -38,6 +38,7 @@ pub struct Presence {
     everybody: watch::Receiver<Arc<Nodes>>,
     /// When the current subscription began; `None` while unsubscribed.
     listening: watch::Receiver<Option<Instant>>,
+    alarm: watch::Sender<bool>,
     tasks: Vec<JoinHandle<()>>,
     pub(crate) options: Arc<AmqpOptions>,
     /// This process's incarnation id; `None` if it only listens.
@@ -75,7 +76,7 @@ impl Presence {
             spend_claim: presence.spend_claim.subscribe(),
             connection: presence.announcing.clone(),
         };
-        let announcing = announce_always(options, announcer);
+        let announcing = announce_always(options, announcer, presence.alarm.clone());
         let announcing = supervisor.spawn(Task::Announcer, announcing);
         presence.tasks.push(announcing);
         presence
@@ -114,6 +115,7 @@ impl Presence {
             nodes,
             everybody,
             listening,
+            alarm: watch::Sender::default(),
             tasks,
             options,
             life,
@@ -133,6 +135,11 @@ impl Presence {
     /// When the current, uninterrupted subscription began; `None` while unsubscribed.
     pub fn listening_since(&self) -> watch::Receiver<Option<Instant>> {
         self.listening.clone()
+    }
+
+    /// Whether the broker blocks this node's announcements, because it is short of memory or disk.
+    pub fn alarm(&self) -> watch::Receiver<bool> {
+        self.alarm.subscribe()
     }
 
     /// The nodes of this cluster that announced themselves, including this one.
@@ -173,10 +180,14 @@ struct Announcer {
     connection: watch::Sender<Weak<Connection>>,
 }
 
-async fn announce_always(options: Arc<AmqpOptions>, mut announcer: Announcer) -> ! {
+async fn announce_always(
+    options: Arc<AmqpOptions>,
+    mut announcer: Announcer,
+    alarm: watch::Sender<bool>,
+) -> ! {
     let mut dialer = Dialer::new(Arc::clone(&options), "announcing");
     loop {
-        let link = dialer.dial().await;
+        let mut link = dialer.dial().await;
         let mut broker = Broker::new(Arc::clone(&options), &link);
         let connection = Arc::downgrade(&link.connection);
         announcer.connection.send_replace(connection);
@@ -193,12 +204,25 @@ async fn announce_always(options: Arc<AmqpOptions>, mut announcer: Announcer) ->
                 announced = announcer.announce_until_lost(&mut broker, &mut dialer) => announced,
                 () = isolated => Ok(()),
                 () = cut_off => Ok(()),
+                () = report_alarms(&mut link, &alarm) => Ok(()),
             }
         };
         if let Err(error) = announced.await {
             dialer.note_failure(&error);
         }
+        alarm.send_replace(false);
         link.close().await;
+    }
+}
+
+/// Reports when the broker begins and ends to block `link`, until the link is lost.
+async fn report_alarms(link: &mut Link, alarm: &watch::Sender<bool>) {
+    loop {
+        match link.event().await {
+            LinkEvent::Blocked(_) => alarm.send_replace(true),
+            LinkEvent::Unblocked => alarm.send_replace(false),
+            LinkEvent::Gone => return,
+        };
     }
 }
 

@@ -30,8 +30,9 @@ const DECLARATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// A counter that receives a copy, with its queue.
 type Target = (CounterName, String);
 
-/// The label for this publisher's errors in `BrokerHealth`.
+/// The labels for this publisher's errors in `BrokerHealth`.
 const PURPOSE: &str = "a channel for publishing";
+const CONFIRMING: &str = "confirming a batch";
 
 /// The state of one partition's publishing task.
 pub(super) struct PartitionPublisher {
@@ -172,7 +173,8 @@ impl PartitionPublisher {
 
 /// Publishes batches in order until all senders of `appends` are dropped.
 pub(super) async fn run(mut publisher: PartitionPublisher, mut appends: mpsc::Receiver<Append>) {
-    let mut status = publisher.publishing.status.subscribe();
+    let publishing = Arc::clone(&publisher.publishing);
+    let mut status = publishing.status.subscribe();
     loop {
         let append = tokio::select! {
             biased;
@@ -193,9 +195,10 @@ pub(super) async fn run(mut publisher: PartitionPublisher, mut appends: mpsc::Re
         };
         let BatchId { epoch, sequence } = batch.id();
         let span = tracing::debug_span!("publish",  %epoch, sequence);
+        let published = traced(span, || publish(&mut publisher, &batch, &recipients));
         let result = tokio::select! {
             biased;
-            result = traced(span, || publish(&mut publisher, &batch, &recipients)) => result,
+            result = publishing.report_overdue(published) => result,
             refused = status.wait_for(|status| status.fatal.is_some()) => {
                 let why = refused.ok().and_then(|status| status.fatal.clone());
                 Err(AppendError::Refused(why.unwrap_or_default()))
@@ -227,9 +230,17 @@ async fn publish(
         let step = next_step(&outcome, publisher.publishing.is_coordinator, history);
         if step == NextStep::Durable {
             tracing::debug!(copies = queues.len(), "batch confirmed");
+            if failures > 0 {
+                publisher.publishing.options.health.clear(CONFIRMING);
+            }
             return Ok(());
         }
         let lacking = copies.lacking(&queues);
+        if matches!(outcome, Outcome::Nacked) {
+            let names = Vec::from_iter(lacking.iter().map(|name| name.as_str())).join(", ");
+            let error = format!("the queue of {names} rejects messages; it may be full");
+            publisher.publishing.options.health.note(CONFIRMING, error);
+        }
         let prefix = &publisher.publishing.options.prefix;
         log_unconfirmed(
             &mut failure_log,

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use lapin::Connection;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -15,6 +16,10 @@ use headcount_log::{Agreement, AppendError, Recipients};
 use headcount_replication::{Batch, CounterName};
 use headcount_runtime::timers::TIMERS;
 use headcount_telemetry as telemetry;
+
+/// After this time without a confirmation, the broker counts as silent. It normally confirms within
+/// milliseconds.
+const CONFIRMATION_OVERDUE: Duration = Duration::from_secs(3);
 
 /// The role of the node that appends.
 #[derive(Clone)]
@@ -58,6 +63,8 @@ pub struct LogStatus {
     pub connected: bool,
     /// Whether the broker accepts no messages: a memory or disk alarm.
     pub blocked: bool,
+    /// Whether the batch in flight has waited seconds for its confirmation.
+    pub unconfirmed: bool,
     /// Why nothing can ever be appended with these settings.
     pub fatal: Option<String>,
     /// The number of ready messages in each counter's queues.
@@ -141,6 +148,18 @@ impl Publishing {
         let _ = last_contact
             .wait_for(|at| !self.is_contact_stale(*at))
             .await;
+    }
+
+    /// Awaits the `confirmation` of a batch, and reports it while it is overdue.
+    pub(super) async fn report_overdue<T>(&self, confirmation: impl Future<Output = T>) -> T {
+        let mut confirmation = std::pin::pin!(confirmation);
+        if let Ok(outcome) = tokio::time::timeout(CONFIRMATION_OVERDUE, &mut confirmation).await {
+            return outcome;
+        }
+        set(&self.status, |status| &mut status.unconfirmed, true);
+        let outcome = confirmation.await;
+        set(&self.status, |status| &mut status.unconfirmed, false);
+        outcome
     }
 
     pub(crate) fn is_blocked(&self) -> bool {

@@ -1,8 +1,9 @@
 //! `GET /healthz`, `GET /readyz`, `GET /metrics`.
 //!
-//! Invariant: `/readyz?for=writes` is 200 only while posts are accepted, `/readyz?for=reads` only
-//! while reads can be exact, and `/readyz` only while both hold. Write readiness queries no remote
-//! counter, and no readiness check waits for an unresponsive counter.
+//! Invariant: `/readyz?for=writes` is 200 only while posts are accepted without a wait,
+//! `/readyz?for=reads` only while the coordinator has no doubt that reads are exact, and `/readyz`
+//! only while both hold. Write readiness queries no remote counter, and no readiness check waits
+//! for an unresponsive counter.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::known::{FOR, ReadyParams};
 use crate::request::params::QueryParams;
 use crate::response::{Whole, json};
-use headcount_coordinator::CounterInfo;
+use headcount_coordinator::{CounterInfo, Doubt, LogOutage};
 use headcount_model::Partition;
 use headcount_replication::NOT_RESTORED;
 use headcount_runtime::supervisor::UnaskedEnd;
@@ -34,6 +35,9 @@ pub(crate) const PROBES: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 const PARTITIONS_NAMED_MAX: usize = 16;
 
 const BROKER_FAILED: &str = "An operation on the broker failed";
+
+const UNHEARD: &str = "Posts wait up to 2 s, until the broker has returned this coordinator's \
+    announcements for that long";
 
 /// The status of a healthy node.
 #[derive(Debug, Serialize, ToSchema)]
@@ -107,9 +111,13 @@ pub(crate) async fn readyz(
         ready_for_writes(&app, &app.coordinator.local_counters().await)?;
     }
     if purpose != Purpose::Writes {
-        can_be_exact(&app)?;
-        let found = app.coordinator.find_counter(keeps_up).await;
-        found.map_err(|counters| nobody_keeps_up(counters.iter()))?;
+        check_running(&app)?;
+        if doubts(&app).next().is_some() {
+            ready_for_reads(&app, &app.coordinator.counters().await)?;
+        } else {
+            let found = app.coordinator.find_counter(keeps_up).await;
+            found.map_err(|counters| nobody_keeps_up(counters.iter()))?;
+        }
     }
     Ok(json(&Health { status: "ok" }))
 }
@@ -131,11 +139,17 @@ fn ready_for_writes(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> 
     if app.dates_items {
         clock::check()?;
     }
-    check_log(app)?;
-    if let Some(name) = app.coordinator.log_state().lagging {
+    let log = app.coordinator.log_state();
+    if let Some(outage) = log.outage() {
+        return Err(log_is_down(app, outage));
+    }
+    if let Some(name) = log.lagging {
         return Err(Problem::not_ready(format!(
             "Posts are refused because the counter {name} is too far behind. See GET /counters."
         )));
+    }
+    if app.coordinator.delays_posts() {
+        return Err(Problem::not_ready(with_refusal(UNHEARD, (app.refusal)())));
     }
     let local = counters.iter().filter(|counter| counter.url.is_none());
     match local.filter_map(problem_of).next() {
@@ -144,35 +158,79 @@ fn ready_for_writes(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> 
     }
 }
 
-/// Fails if the log takes nothing: neither batches, nor the barriers of exact reads.
-fn check_log(app: &App) -> Result<(), Problem> {
-    let log = app.coordinator.log_state();
-    if !log.connected {
-        let failed = (app.refusal)().map(|why| format!("{BROKER_FAILED}: {why}."));
-        let unreachable = || "The broker cannot be reached.".to_owned();
-        return Err(Problem::not_ready(failed.unwrap_or_else(unreachable)));
-    }
-    if !log.writable {
-        return Err(Problem::not_ready(
-            "The broker accepts no messages: it is short of memory or disk.",
-        ));
-    }
-    Ok(())
+fn log_is_down(app: &App, outage: LogOutage) -> Problem {
+    Problem::not_ready(match outage {
+        LogOutage::Disconnected => match (app.refusal)() {
+            Some(why) => format!("{BROKER_FAILED}: {why}."),
+            None => "The broker cannot be reached.".to_owned(),
+        },
+        LogOutage::Alarm => {
+            "The broker accepts no messages: it is short of memory or disk.".to_owned()
+        }
+        LogOutage::Unconfirmed => {
+            with_refusal("The broker does not confirm messages", (app.refusal)())
+        }
+    })
 }
 
-/// Checks the coordinator's own preconditions for exact reads. Does not check the counters.
-fn can_be_exact(app: &App) -> Result<(), Problem> {
+/// Why default reads are not exact, for each partition where they are not.
+fn doubts(app: &App) -> impl Iterator<Item = (Option<Partition>, Doubt)> {
+    let parts = app.coordinator.partitions().zip(app.coordinator.parts());
+    parts.filter_map(|(partition, part)| Some((partition, part.doubt()?)))
+}
+
+/// Checks whether default reads are exact. Of several causes, names the most basic one.
+fn ready_for_reads(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> {
     check_running(app)?;
-    if !app.coordinator.is_started() {
-        let parts = app.coordinator.partitions().zip(app.coordinator.parts());
-        let waiting = parts.filter(|(_, part)| !part.is_started());
+    let doubts = Vec::from_iter(doubts(app));
+    let partitions_with = |wanted| {
+        let affected = doubts.iter().filter(|(_, doubt)| *doubt == wanted);
+        let affected = Vec::from_iter(affected.map(|(partition, _)| *partition));
+        (!affected.is_empty()).then(|| for_partitions(affected.into_iter()))
+    };
+    if let Some(partitions) = partitions_with(Doubt::NotStarted) {
         let not_yet = format!(
-            "Startup read not finished{}: earlier acknowledged writes are not known yet",
-            for_partitions(waiting.map(|(partition, _)| partition))
+            "Startup read not finished{partitions}: earlier acknowledged writes are not known yet"
         );
-        return Err(Problem::not_ready(with_refusal(&not_yet, (app.refusal)())));
+        let detail = with_refusal(&not_yet, (app.refusal)());
+        return Err(Problem::not_ready(detail + &obstacles(counters)));
     }
-    check_log(app)
+    if let Some(outage) = app.coordinator.log_state().outage() {
+        return Err(log_is_down(app, outage));
+    }
+    let mut down: BTreeSet<_> = app.coordinator.partitions().collect();
+    for counter in counters.iter().filter(|counter| keeps_up(counter)) {
+        down.remove(&counter.partition);
+    }
+    if !down.is_empty() {
+        let is_affected = |counter: &&CounterInfo| down.contains(&counter.partition);
+        return Err(nobody_keeps_up(counters.iter().filter(is_affected)));
+    }
+    let why = if let Some(partitions) = partitions_with(Doubt::NoRound) {
+        format!("No counter that has all posts gets through its queue in time{partitions}")
+    } else if let Some(partitions) = partitions_with(Doubt::Uncovered) {
+        format!("No counter has all acknowledged posts{partitions}")
+    } else {
+        return Ok(());
+    };
+    let obstacles = obstacles(counters);
+    Err(Problem::not_ready(format!(
+        "{why}.{obstacles} See GET /counters."
+    )))
+}
+
+/// Sentences about the first counter that does not answer, and the first that knows of a lack.
+fn obstacles(counters: &[CounterInfo]) -> String {
+    let silent = counters.iter().find(|counter| counter.status.is_err());
+    let silent = silent.map(|counter| format!(" The counter {} does not answer.", counter.name));
+    let lacking = counters.iter().find_map(|counter| {
+        let lack = counter.status.as_ref().ok()?.lack()?;
+        Some(format!(
+            " The counter {} may lack items: {lack}.",
+            counter.name
+        ))
+    });
+    silent.into_iter().chain(lacking).collect()
 }
 
 /// A store that waits for a backup's history may call itself complete, but then has a doubt.
@@ -226,7 +284,8 @@ fn nobody_keeps_up<'c>(counters: impl Iterator<Item = &'c CounterInfo> + Clone) 
 
 /// Why a counter accepts no deliveries; `None` if it accepts them or does not answer.
 fn problem_of(counter: &CounterInfo) -> Option<String> {
-    let problem = counter.status.as_ref().ok()?.problem.as_ref()?;
+    let status = counter.status.as_ref().ok()?;
+    let problem = status.problem.as_ref().or(status.disconnected.as_ref())?;
     let name = &counter.name;
     Some(format!(
         "The counter {name} accepts no deliveries: {problem}. Reads continue."
@@ -244,22 +303,9 @@ pub(crate) fn with_refusal(what: &str, refusal: Option<String>) -> String {
 /// Returns why posts are rejected and why reads cannot be exact. `None` means ready.
 pub(crate) fn reasons(app: &App, counters: &[CounterInfo]) -> (Option<String>, Option<String>) {
     let detail = |problem: Problem| problem.kind_and_detail().1;
-    let can_be_exact = can_be_exact(app).and_then(|()| {
-        let mut down: BTreeSet<_> = app.coordinator.partitions().collect();
-        for counter in counters.iter().filter(|counter| keeps_up(counter)) {
-            down.remove(&counter.partition);
-        }
-        let affected = counters
-            .iter()
-            .filter(|counter| down.contains(&counter.partition));
-        if down.is_empty() {
-            Ok(())
-        } else {
-            Err(nobody_keeps_up(affected))
-        }
-    });
     let refuses_posts = ready_for_writes(app, counters).err();
-    (refuses_posts.map(detail), can_be_exact.err().map(detail))
+    let is_inexact = ready_for_reads(app, counters).err();
+    (refuses_posts.map(detail), is_inexact.map(detail))
 }
 
 /// The problem of a node that was told to shut down.
@@ -343,6 +389,10 @@ mod tests {
             },
             LogState {
                 writable: false,
+                ..well()
+            },
+            LogState {
+                confirms: false,
                 ..well()
             },
             LogState {
