@@ -66,6 +66,13 @@ impl Sentinels {
         );
     }
 
+    /// Lets the next outage of a counter that holds `last` begin with short pauses again. A counter
+    /// that stays down keeps its long pause, or each lag of another would leave it a sentinel.
+    fn forget_caught_up(&mut self, counters: &[(String, Sequence)], last: Sequence) {
+        let lags = |name: &String| (counters.iter()).any(|(it, held)| it == name && *held < last);
+        self.sent.retain(|name, _| lags(name));
+    }
+
     /// Sends a sentinel to the counters that need one. `deposit` stores its copy for a counter, and
     /// returns whether that succeeded. With `is_last`, the coordinator stops, so every
     /// counter that lags gets one.
@@ -86,8 +93,7 @@ impl Sentinels {
         }
         let (mut lacking, is_settled) = coordinator.held(last).await;
         if is_settled && !is_last {
-            // The next outage begins with short pauses again.
-            self.sent.clear();
+            self.forget_caught_up(&lacking, last);
             self.settled = last;
             return;
         }
@@ -179,5 +185,17 @@ mod tests {
         );
         assert_eq!(sent_at(|second| second.min(3))[..6], [0, 1, 2, 3, 5, 9]);
         assert_eq!(sent_at(|second| 2 * second + 1_001), [0; 0]);
+    }
+
+    #[test]
+    fn a_counter_that_stays_down_keeps_its_pause_when_another_catches_up() {
+        let mut sentinels = Sentinels::default();
+        let start = Instant::now();
+        for name in ["down", "slow"] {
+            sentinels.note_sent(name, (0, 5), start);
+        }
+        sentinels.forget_caught_up(&[("down".to_owned(), 0), ("slow".to_owned(), 6)], 6);
+        assert!(!sentinels.is_due("down", (0, 7), Some(start)));
+        assert!(sentinels.is_due("slow", (0, 7), Some(start)));
     }
 }

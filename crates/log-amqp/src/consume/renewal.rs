@@ -15,7 +15,9 @@ use super::startup::GenerationChoice;
 use crate::broker::{Broker, BrokerError, Dialer, Link};
 use crate::identity::cluster_probe;
 use crate::identity::generation::{Author, GenerationMessage};
-use crate::identity::generation_queue::{NO_QUEUE, inspect, keep_only, publish, random_generation};
+use crate::identity::generation_queue::{
+    NO_QUEUE, inspect, keep_only, make_room, publish, random_generation,
+};
 use headcount_log::{Delivered, StoreStatus};
 use headcount_replication::{CounterName, Generation, KeptGeneration};
 use headcount_runtime::timers::TIMERS;
@@ -148,7 +150,9 @@ impl Renewals {
 
     async fn renew(&mut self) -> Result<(), RenewalError> {
         self.check_alone().await?;
-        let generation = match (self.store_status)().generation {
+        let kept = (self.store_status)().generation;
+        make_room(&mut self.broker, &self.counter, kept).await?;
+        let generation = match kept {
             // The store has committed this generation, which still has to be published.
             Some(kept) if !kept.is_placed => kept.generation,
             _ => random_generation()?,

@@ -38,8 +38,8 @@ const HEARTBEATS_MISSED_MAX: u32 = 4;
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// The broker deletes the queue that signals inspections once it has been unused for this long.
 const INSPECTIONS_UNUSED_MS: i64 = 3_600_000;
-/// Maximum messages to read. Between two renewals, each coordinator adds some dozen sentinels at
-/// most.
+/// Maximum messages to read at a time. While a counter is down, each incarnation of a coordinator
+/// adds some dozen sentinels at most.
 const MESSAGES_MAX: usize = 1_000;
 /// The error text for a message that the broker returned as unroutable.
 pub(crate) const NO_QUEUE: &str = "the generation queue does not exist";
@@ -207,22 +207,54 @@ pub(crate) async fn keep_only(
     counter: &CounterName,
     generation: Generation,
 ) -> Result<(), BrokerError> {
+    let is_kept = |message: GenerationMessage| message.generation == generation;
+    retain(broker, counter, is_kept).await.map(drop)
+}
+
+/// Shortens a queue that is so long that a reader would not reach a new generation at its end.
+/// `kept` is the store's generation.
+pub(crate) async fn make_room(
+    broker: &mut Broker,
+    counter: &CounterName,
+    kept: Option<KeptGeneration>,
+) -> Result<(), BrokerError> {
+    let queue = broker.names.generation(counter);
+    let is_kept = |message: GenerationMessage| {
+        message.author == Author::Founding
+            || kept.is_some_and(|kept| kept.generation == message.generation)
+    };
+    while broker.messages(&queue).await? >= Some(MESSAGES_MAX as u64)
+        && retain(broker, counter, is_kept).await? > 0
+    {}
+    Ok(())
+}
+
+/// Of the first [`MESSAGES_MAX`] messages, keeps the generations that `is_kept` accepts, and the
+/// last open sentinel of each epoch. Returns how many messages it has removed.
+async fn retain(
+    broker: &mut Broker,
+    counter: &CounterName,
+    is_kept: impl Fn(GenerationMessage) -> bool,
+) -> Result<usize, BrokerError> {
     lock(broker, counter).await?;
+    let mut removed = 0;
     if let Some(taken) = take(broker, counter).await? {
-        let open = sentinels::open(&taken.sentinels(), &broker.options.expected);
+        let mut open = sentinels::open(&taken.sentinels(), &broker.options.expected);
         for message in &taken.taken {
-            let is_kept = match sentinels::decode(&message.data) {
-                Some(id) => open.iter().any(|[_, last]| *last == id),
-                None => GenerationMessage::decode(&message.data)
-                    .is_some_and(|own| own.generation == generation),
+            let stays = match sentinels::decode(&message.data) {
+                // One copy of a sentinel is enough.
+                Some(id) => open.extract_if(.., |[_, last]| *last == id).count() > 0,
+                None => GenerationMessage::decode(&message.data).is_some_and(&is_kept),
             };
-            if !is_kept {
+            if !stays {
                 timed(message.acker.ack(BasicAckOptions::default())).await?;
+                removed += 1;
             }
         }
         taken.requeue().await?;
     }
-    unlock(broker, counter).await
+    unlock(broker, counter).await?;
+    Ok(removed)
 }
 
 /// Acquires the lock for reading the counter's generation queue. Closing the connection releases
