@@ -75,16 +75,18 @@ async fn without_the_exchange_each_named_counter_has_its_copy() {
 async fn a_loss_marker_reaches_a_counter_that_is_already_consuming() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
+    append(&log, 1, 1).await;
+    cluster.delete_queue("c1").await;
+    let first = append(&log, 1, 2).await;
     let mut counter = cluster.counter("c1");
-    counter.begins().await;
+    counter.is_told_of_loss("declared again").await;
     counter.consumes().await;
-    let first = append(&log, 1, 1).await;
     assert_eq!(counter.takes(1).await, [first]);
     cluster.mark("lost.c1").await;
     counter.is_told_of_loss("declared again").await;
     counter.consumes().await;
     assert!(!cluster.has_marker("lost.c1").await);
-    let second = append(&log, 1, 2).await;
+    let second = append(&log, 1, 3).await;
     assert_eq!(
         counter.take().await,
         Delivered::Batches(vec![Arc::clone(&second)])

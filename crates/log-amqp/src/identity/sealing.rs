@@ -15,7 +15,7 @@ use crate::broker::{Broker, BrokerError, Marker};
 use crate::options::AmqpOptions;
 use headcount_auth::ClusterSecret;
 
-/// How often a node checks the markers.
+/// How often a node checks the markers of a sealed cluster.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The error text for a node whose secret is wrong or missing.
@@ -145,11 +145,12 @@ impl SealKeeper {
             return Ok(Sealing::Open);
         };
         let own = OwnMarkers::of(&broker.options);
-        let is_recent = |checked_at: Instant| checked_at.elapsed() < CHECK_INTERVAL;
-        if own.accepted == self.marked && self.checked_at.is_some_and(is_recent) {
+        let was_sealed = secret.is_sealed();
+        // A new seal is announced, and RabbitMQ logs an error for each lookup of an absent marker.
+        let is_valid = |checked_at: Instant| !was_sealed || checked_at.elapsed() < CHECK_INTERVAL;
+        if own.accepted == self.marked && self.checked_at.is_some_and(is_valid) {
             return Ok(Sealing::Open);
         }
-        let was_sealed = secret.is_sealed();
         let sealing = inspect(broker).await?;
         match sealing {
             Sealing::OtherSecret => return Ok(sealing),

@@ -17,10 +17,6 @@ use crate::identity::sealing::{self, Sealing};
 use crate::peers::announcement;
 use headcount_replication::{BatchId, CounterName, KeptGeneration};
 
-/// The `lost` marker is looked up only once per this many checks, because RabbitMQ logs an error
-/// for each lookup of an absent marker.
-const LOST_MARKER_CHECKS: u32 = 4;
-
 impl ConsumerSession {
     /// Checks whether the connected broker node carries the cluster. Finding no generation on any
     /// broker node is inconclusive until a coordinator has announced which counters exist
@@ -109,17 +105,16 @@ impl ConsumerSession {
         Ok((facts, sentinels))
     }
 
-    /// Whether the queues still have their consumer, no coordinator omits this counter, and, in one
-    /// of [`LOST_MARKER_CHECKS`] checks, no marker reports a new loss. The removal of the counter
-    /// needs no check: it ends the consumer.
+    /// Whether the queues still have their consumer, no coordinator omits this counter, and, if
+    /// `may_be_marked`, no marker reports a new loss. The removal of the counter needs no check: it
+    /// ends the consumer.
     pub(super) async fn may_keep_consuming(
         &self,
         broker: &mut Broker,
-        checked: u32,
+        may_be_marked: bool,
     ) -> Result<bool, BrokerError> {
         let is_consumed = is_consumed(broker, &self.name).await?;
-        let is_due = checked.is_multiple_of(LOST_MARKER_CHECKS);
-        let is_marked_lost = is_due && broker.has(&Marker::Lost(self.name.clone())).await?;
+        let is_marked_lost = may_be_marked && broker.has(&Marker::Lost(self.name.clone())).await?;
         Ok(is_consumed && !is_marked_lost && !self.is_unnamed())
     }
 

@@ -42,6 +42,10 @@ const LAST_ACKS_TIMEOUT: Duration = Duration::from_secs(2);
 const CANCELLED_PAUSE: Duration = Duration::from_secs(1);
 /// How often a counter checks that its queues still have a consumer.
 const CONSUMER_INTERVAL: Duration = Duration::from_secs(5);
+/// For how long after a loss those checks also look for the `lost` marker, which a node that found
+/// the old queue missing may declare late. Any later loss ends the consumer. RabbitMQ logs an error
+/// for each lookup of an absent marker.
+const LATE_MARKER_MAX: Duration = Duration::from_secs(30);
 /// How long a consumer must survive to reset the reconnect backoff. Otherwise a consumer that the
 /// broker cancels at once would be restarted in a tight loop.
 const LASTED_MIN: Duration = Duration::from_secs(1);
@@ -118,6 +122,8 @@ pub(super) struct ConsumerSession {
     first: bool,
     /// Whether this incarnation has sent `PossibleLoss` or `HistoryComplete` to the store.
     has_reported_history: bool,
+    /// When this incarnation last reported a possible loss.
+    lost_at: Option<Instant>,
     /// Consecutive failures of broker operations.
     failure_log: FailureLog,
 }
@@ -200,6 +206,7 @@ impl ConsumerSession {
             vanished: false,
             first: true,
             has_reported_history: false,
+            lost_at: None,
             failure_log: FailureLog::default(),
         }
     }
@@ -385,6 +392,7 @@ impl ConsumerSession {
             })
             .await?;
         (self.cancelled, self.vanished, self.has_reported_history) = (false, false, true);
+        self.lost_at = Some(Instant::now());
         Ok(())
     }
 
@@ -394,11 +402,13 @@ impl ConsumerSession {
         let first = Instant::now() + CONSUMER_INTERVAL;
         let mut checks = tokio::time::interval_at(first, CONSUMER_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut checked = 1;
         loop {
             checks.tick().await;
-            match self.may_keep_consuming(broker, checked).await {
-                Ok(true) => checked += 1,
+            let may_be_marked = self
+                .lost_at
+                .is_some_and(|at| at.elapsed() < LATE_MARKER_MAX);
+            match self.may_keep_consuming(broker, may_be_marked).await {
+                Ok(true) => {}
                 Ok(false) => return End::Lost,
                 // The store is slow, not the broker. If the stall persists, missed heartbeats end
                 // the session.
