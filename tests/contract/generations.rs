@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use headcount_log::{Delivered, Deliveries, Delivery, StoreStatus};
+use headcount_log::{Delivered, Deliveries, Delivery, StoreStatus, wire};
 use headcount_log_amqp::{AmqpLog, QueueType, remove_counter};
-use headcount_replication::KeptGeneration;
+use headcount_replication::{Batch, BatchId, Epoch, KeptGeneration};
 use lapin::options::{
     BasicGetOptions, BasicNackOptions, BasicPublishOptions, QueueDeclareOptions,
     QueueDeleteOptions, QueuePurgeOptions,
@@ -381,4 +381,35 @@ async fn the_counter_with_the_last_generation_is_not_removed() {
     put(&cluster, b"as if renewed").await;
     let removed = remove_counter(cluster.options.clone(), &name("c2"), &|_| None).await;
     assert_eq!(removed, Ok(Some(1)));
+}
+
+/// Each incarnation of a coordinator leaves some for a counter that is down.
+#[tokio::test(flavor = "multi_thread")]
+async fn more_sentinels_than_a_reader_takes_do_not_end_renewals() {
+    let cluster = Cluster::new();
+    let log = cluster.coordinator(&["c1"]);
+    let store = with_history(&cluster, &log).await;
+    let before = store.lock().generation;
+    let channel = cluster.channel().await;
+    let queue = cluster.generation_queue("c1");
+    let sentinel = |sequence| {
+        let epoch = Epoch(7);
+        wire::encode(&Batch::sentinel(BatchId { epoch, sequence }))
+    };
+    channel.confirm_select(<_>::default()).await.expect("on");
+    for sequence in 1..=1_100 {
+        let (options, bytes) = (BasicPublishOptions::default(), sentinel(sequence));
+        let to = queue.as_str().into();
+        let published = channel.basic_publish("".into(), to, options, &bytes, <_>::default());
+        published.await.expect("published");
+    }
+    channel.wait_for_confirms().await.expect("confirmed");
+
+    let mut counter = cluster.counter_over("c1", Arc::clone(&store));
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while store.lock().generation == before {
+        assert!(Instant::now() < deadline, "the generation stays");
+        counter.stays_quiet(Duration::from_millis(50)).await;
+    }
+    renewed(&cluster, &mut counter).await;
 }

@@ -223,7 +223,8 @@ fn connection(consumer: &ConsumerStatus, health: &BrokerHealth) -> LogConnection
     let doubt = (!consumer.awaited.is_empty()).then(|| {
         format!(
             "a new cluster waits for {}, because any named counter may hold restored items; start \
-             the missing counters, or remove them from --counters of the coordinators",
+             the missing counters, or remove them from --counters of the coordinators before this \
+             counter restarts",
             consumer.awaited.join(" and ")
         )
     });

@@ -5,7 +5,7 @@ use headcount_rpc::Status;
 /// The condition of a counter, as its coordinator last saw it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Condition {
-    /// The counter does not answer.
+    /// The counter does not answer, and is not merely busy.
     Silent,
     /// The counter has just connected to the broker or was just discovered, and will soon pass
     /// barriers.
@@ -37,10 +37,5 @@ impl Condition {
 
     pub(crate) fn passes_barriers(self) -> bool {
         matches!(self, Self::Incomplete | Self::Complete)
-    }
-
-    /// Whether the counter answers, and has had its time to start.
-    pub(crate) fn is_running(self) -> bool {
-        !matches!(self, Self::Silent | Self::Starting)
     }
 }

@@ -25,6 +25,8 @@ const SILENT_STATUS_WAIT: Duration = Duration::from_millis(40);
 /// A counter that leaves a barrier unanswered for this long gets no more until it answers again.
 /// Maintenance notices a dead counter only after seconds, in which reads can send thousands.
 pub(crate) const BARRIER_ANSWER_WAIT: Duration = Duration::from_millis(100);
+/// How long the first start of a counter normally takes.
+const FIRST_START_MAX: Duration = Duration::from_secs(6);
 
 /// Evidence, from one of its answers, that a counter's current incarnation covers the floor.
 #[derive(Clone)]
@@ -62,6 +64,7 @@ pub(crate) struct Member {
     /// The last comparison of the counter's position with the floor. Locked while pages of cold
     /// epochs are fetched.
     pub comparison: tokio::sync::Mutex<Option<Comparison>>,
+    discovered_at: Instant,
     condition: Mutex<Condition>,
     /// When the counter was sent the first barrier since its last report or status.
     unanswered_barrier_at: Mutex<Option<Instant>>,
@@ -81,6 +84,7 @@ impl Member {
             replica,
             known: Mutex::new(None),
             comparison: tokio::sync::Mutex::default(),
+            discovered_at: Instant::now(),
             condition: Mutex::new(Condition::Starting),
             unanswered_barrier_at: Mutex::default(),
             silence: Mutex::default(),
@@ -129,13 +133,10 @@ impl Member {
 
     /// Polls the counter's status for maintenance. Logs when the counter stops or resumes
     /// answering.
-    pub(crate) async fn status_for_maintenance(&self) -> Result<Status, QueryError> {
+    pub(crate) async fn status_for_maintenance(&self) -> Result<Status, NoStatus> {
         let status = self.status_within(STATUS_TIMEOUT, NoStatus::Late).await;
         let silence = status.as_ref().err().cloned();
         let was_silent = std::mem::replace(&mut *self.silence.lock(), silence.clone()).is_some();
-        if silence.is_some() {
-            *self.condition.lock() = Condition::Silent;
-        }
         let counter = &self.name;
         match silence {
             Some(error) if !was_silent => {
@@ -145,7 +146,7 @@ impl Member {
             None if was_silent => tracing::info!(counter, "counter answers again"),
             _ => {}
         }
-        status.map_err(QueryError::from)
+        status
     }
 
     /// Queries the counter's status; returns `error` on timeout.
@@ -165,6 +166,19 @@ impl Member {
 
     pub(crate) fn condition(&self) -> Condition {
         *self.condition.lock()
+    }
+
+    /// Whether the counter answers, and has had the time to begin consuming.
+    pub(crate) fn has_had_time_to_start(&self) -> bool {
+        match self.condition() {
+            Condition::Silent => false,
+            Condition::Starting => self.discovered_at.elapsed() > FIRST_START_MAX,
+            _ => true,
+        }
+    }
+
+    pub(crate) fn note_silent(&self) {
+        *self.condition.lock() = Condition::Silent;
     }
 
     /// Whether a barrier for this counter would soon leave its queue again.

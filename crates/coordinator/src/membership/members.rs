@@ -94,13 +94,10 @@ impl MemberSet {
         self.present.values().map(Arc::as_ref)
     }
 
-    /// The counters that answered the last poll, or all if none did.
+    /// The counters that answered the last poll, or were only busy.
     pub(crate) fn without_silent(&self) -> Self {
         let mut present = self.present.clone();
-        let answers = |member: &Member| member.condition() != Condition::Silent;
-        if self.iter().any(answers) {
-            present.retain(|_, member| answers(member));
-        }
+        present.retain(|_, member| member.condition() != Condition::Silent);
         Self {
             configured: self.configured.clone(),
             present,
@@ -293,7 +290,12 @@ impl Members {
         let polls = members.iter().map(async |member| {
             let status = member.status_for_maintenance().await;
             let state = self.reported_state(&member.name);
-            self.note_lag(&member.name, status.as_ref().ok(), &state);
+            let lag_ms = self.note_lag(&member.name, status.as_ref().ok(), &state);
+            match status {
+                Err(NoStatus::Late) if is_busy(member, &state, lag_ms) => {}
+                Err(_) => member.note_silent(),
+                Ok(_) => {}
+            }
         });
         join_all(polls).await;
     }
@@ -332,15 +334,7 @@ impl Members {
         };
         let state = self.reported_state(name);
         let lag_ms = self.note_lag(name, status.as_ref().ok(), &state);
-        let is_busy = |member: &Arc<Member>| {
-            let counter = LateCounter {
-                unheard_for: state.seen_at.map(|at| at.elapsed()),
-                unanswered_for: member.unanswered_for(),
-                queue_messages: state.queue_messages.unwrap_or(0),
-                lag_ms: lag_ms.unwrap_or(0),
-            };
-            counter.is_busy()
-        };
+        let is_busy = |member: &Arc<Member>| is_busy(member, &state, lag_ms);
         let status = status.map_err(|why| match why {
             NoStatus::Late if member.is_some_and(is_busy) => QueryError::Busy,
             why => why.into(),
@@ -361,4 +355,15 @@ impl Members {
             moving: state.moving.or(joins.then_some(Moving::Joining)),
         }
     }
+}
+
+/// Whether a counter whose status is late works through a backlog.
+fn is_busy(member: &Member, state: &ReportedState, lag_ms: Option<u64>) -> bool {
+    let counter = LateCounter {
+        unheard_for: state.seen_at.map(|at| at.elapsed()),
+        unanswered_for: member.unanswered_for(),
+        queue_messages: state.queue_messages.unwrap_or(0),
+        lag_ms: lag_ms.unwrap_or(0),
+    };
+    counter.is_busy()
 }

@@ -1,8 +1,7 @@
 //! What a coordinator knows about why its reads are not exact. Reads act on this state, and
 //! readiness shows it (docs/adr/0038-doubts.md).
 //!
-//! Invariant: a doubt only shortens the waits of a read. It neither makes an answer exact, nor
-//! prevents one.
+//! Invariant: a doubt only shortens the waits of a read. It never makes an answer exact.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -12,6 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use super::{Consistency, Read, ReadDeadlines, ReadError, ReadOptions, Reader};
 use crate::LogOutage;
+use crate::membership::condition::Condition;
+use crate::membership::member::Member;
+use crate::membership::members::MemberSet;
 use headcount_rpc::{CountsQuery, ListedQuery};
 
 /// How long a probe may take. With the second between two probes, this is less than the default
@@ -45,23 +47,24 @@ impl Reader {
         outage.map(Doubt::Log).or_else(|| *self.probed.lock())
     }
 
-    /// Whether waiting would not make an answer exact. Counters that are only just starting are
-    /// worth the wait: until they have consumed their queues, their counts may be 0.
+    /// Whether waiting would not make an answer exact.
     pub(super) fn is_waiting_futile(&self) -> bool {
-        self.rounds.is_log_shared()
-            && self.doubt().is_some_and(|doubt| {
-                doubt != Doubt::NotStarted
-                    || self.has_running_counter()
-                    || self.writer.admission.lock().log.outage().is_some()
-            })
+        match self.rounds.is_log_shared().then(|| self.doubt()).flatten() {
+            None => false,
+            // The counters of a new cluster are worth the wait: until they consume, they count 0.
+            Some(Doubt::NotStarted) if self.has_log() => {
+                let members = self.members.member_set();
+                members.iter().any(Member::has_had_time_to_start)
+            }
+            Some(_) => true,
+        }
     }
 
-    fn has_running_counter(&self) -> bool {
-        let members = self.members.member_set();
-        members.iter().any(|member| member.condition().is_running())
+    fn has_log(&self) -> bool {
+        self.writer.admission.lock().log.outage().is_none()
     }
 
-    /// A read that waits only briefly for an exact answer, and not at all for silent counters.
+    /// A read that waits only briefly for an exact answer, and asks silent counters last.
     pub(super) async fn read_in_doubt<Q: ListedQuery>(
         &self,
         query: &Q,
@@ -69,19 +72,26 @@ impl Reader {
         deadline: Instant,
     ) -> Result<Read<Q::Value>, ReadError> {
         let now = Instant::now();
-        let has_log = self.writer.admission.lock().log.outage().is_none();
         let is_current = options.consistency != Consistency::Session
             || self.rounds.is_current(now)
-            || has_log && self.rounds.pass(now + DOUBT_WAIT).await;
+            || self.has_log() && self.rounds.pass(now + DOUBT_WAIT).await;
         let mut requirement = self.requirement(options, deadline).await?;
         requirement.wait = requirement.wait.min(DOUBT_WAIT);
         let deadlines = ReadDeadlines {
             coverage: Instant::now() + requirement.wait,
             answer: deadline.max(Instant::now() + requirement.wait),
         };
-        let members = self.members.member_set().without_silent();
-        let read = self.read_covering(query, options, &requirement, &members, deadlines);
-        let mut answer = read.await?;
+        let read = async |members: &MemberSet| {
+            (self.read_covering(query, options, &requirement, members, deadlines)).await
+        };
+        let all = self.members.member_set();
+        let answering = all.without_silent();
+        let has_silent = answering.iter().count() < all.iter().count();
+        let mut answer = match read(&answering).await {
+            // One of them may have returned since the last poll.
+            Err(ReadError::NoCounter) if has_silent => read(&all).await,
+            answer => answer,
+        }?;
         answer.exact &= is_current;
         Ok(answer)
     }
@@ -97,8 +107,9 @@ impl Reader {
             } else {
                 None
             };
-            // Without a running counter, the failure says nothing about those that return.
-            let doubt = failure.filter(|_| self.has_running_counter());
+            // While all counters are down, a failure says nothing about those that return.
+            let answers = |member: &Member| member.condition() != Condition::Silent;
+            let doubt = failure.filter(|_| self.members.member_set().iter().any(answers));
             if std::mem::replace(&mut *self.probed.lock(), doubt) != doubt {
                 tracing::info!(?doubt, "exactness of reads changed");
             }

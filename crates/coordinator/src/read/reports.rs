@@ -1,8 +1,8 @@
 //! Sends barriers to counters, and collects their reports of what they hold behind those barriers.
 //!
-//! Invariant: the barrier of a read goes only to counters that consume, so reads leave nothing in
-//! the queue of a counter that is down. A counter that returns during the read gets a barrier of
-//! its own, which is as good because it too begins after the read did.
+//! Invariant: the barrier of a read goes only to counters that consume, so reads don't fill the
+//! queue of a counter that is down. A counter that returns during the read gets a barrier of its
+//! own, which is as good because it too begins after the read did.
 
 use std::pin::pin;
 use std::time::Duration;

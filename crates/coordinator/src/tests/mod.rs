@@ -16,6 +16,7 @@ mod repair;
 mod scans;
 mod scripted;
 mod senders;
+mod shared_log;
 mod spends;
 
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::*;
-use headcount_log::{AppendError, Log};
+use headcount_log::{AppendError, Log, Recipients};
 use headcount_model::{ItemHash, NewItems, Partition, TenantItems, TenantName};
 use headcount_replication::{
     BarrierEpochs, Batch, BatchId, CounterName, Entropy, Epoch, LossId, Sequence, Token,
@@ -55,6 +56,16 @@ struct Reach {
 
 impl Log for Fanout {
     async fn append(&self, batch: Arc<Batch>) -> Result<Option<NewItems>, AppendError> {
+        self.deliver(batch, Recipients::All).await.map(|()| None)
+    }
+
+    async fn append_barrier(&self, barrier: Arc<Batch>, to: Recipients) -> Result<(), AppendError> {
+        self.deliver(barrier, to).await
+    }
+}
+
+impl Fanout {
+    async fn deliver(&self, batch: Arc<Batch>, to: Recipients) -> Result<(), AppendError> {
         if self.0.lock().stalls && !batch.is_barrier() {
             std::future::pending::<()>().await;
         }
@@ -62,13 +73,13 @@ impl Log for Fanout {
         if reach.refuses {
             return Err(AppendError::Refused("too large".into()));
         }
-        for counter in &reach.counters {
+        for counter in reach.counters.iter().filter(|it| to.includes(it.name())) {
             counter.apply(&batch);
         }
         if !reach.confirm_time.is_zero() {
             tokio::time::sleep(reach.confirm_time).await;
         }
-        Ok(None)
+        Ok(())
     }
 }
 

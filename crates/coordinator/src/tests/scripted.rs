@@ -386,9 +386,13 @@ impl Replica for Scripted {
     }
 
     fn status(&self) -> BoxFuture<'_, Result<Status, QueryError>> {
-        let mut status = Status::default();
-        status.problem.clone_from(&self.0.lock().problem);
-        let status = match self.0.lock().mode {
+        let inside = self.0.lock();
+        let status = Status {
+            complete: inside.complete,
+            problem: inside.problem.clone(),
+            ..Status::default()
+        };
+        let status = match inside.mode {
             Mode::Silent => return std::future::pending().boxed(),
             Mode::Gone => Err(QueryError::Unreachable("gone".into())),
             _ => Ok(status),

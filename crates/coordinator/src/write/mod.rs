@@ -228,6 +228,10 @@ impl Writer {
         if let Some(at) = self.acknowledgement_delayed_until() {
             // Boxed, so that this rare path does not enlarge the future.
             Box::pin(sleep_until(at)).await;
+            if self.shutdown.is_fatal() {
+                // If there is a clone, counters may have applied the clone's batch instead.
+                return Err(WriteError::LogEnded);
+            }
         }
         Ok(durable)
     }

@@ -221,6 +221,11 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         if !reached && (noticed.is_empty() || is_soon) {
             return Ok(false);
         }
+        if !own.complete && noticed.is_empty() && !has_complete(&views) {
+            // No peer can help, and the barrier would stay in the queue of a peer that is down.
+            self.report(false, &noticed);
+            return Ok(false);
+        }
         self.tell_waiting("waits for a barrier to pass through its queue");
         let barriers = self.barriers.pass().await?;
         self.fetch_missing(&noticed, barriers, losses, reached)

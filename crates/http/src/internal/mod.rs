@@ -328,14 +328,17 @@ fn ready_for_reads(app: &CounterApp, statuses: &Statuses) -> Result<(), Problem>
 }
 
 fn can_be_exact(app: &CounterApp, status: &Status) -> Result<(), Problem> {
+    // Without the broker, the counter still answers with what it has.
+    let is_starting = status.starting && status.disconnected.is_none();
+    if status.complete && !is_starting {
+        return Ok(());
+    }
     let name = &status.name;
     let why = match &status.doubt {
-        // Without the broker, the counter still answers with what it has.
-        _ if status.complete && (!status.starting || status.disconnected.is_some()) => {
-            return Ok(());
-        }
-        _ if status.complete => format!("The counter {name} is starting to consume its queue"),
         Some(doubt) => format!("The counter {name} may lack items: {doubt}"),
+        None if is_starting => {
+            format!("The counter {name} is starting, and listens for the coordinators")
+        }
         None => format!("The counter {name} may lack items, and is catching up from its peers"),
     };
     let detail = health::with_refusal(&why, (app.refusal)());

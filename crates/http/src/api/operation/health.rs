@@ -36,8 +36,8 @@ const PARTITIONS_NAMED_MAX: usize = 16;
 
 const BROKER_FAILED: &str = "An operation on the broker failed";
 
-const UNHEARD: &str = "Posts wait up to 2 s, until the broker has returned this coordinator's \
-    announcements for that long";
+const UNHEARD: &str =
+    "Posts wait up to 2 s, because other coordinators may not have heard of this one yet";
 
 /// The status of a healthy node.
 #[derive(Debug, Serialize, ToSchema)]
@@ -263,7 +263,8 @@ fn for_partitions(partitions: impl Iterator<Item = Option<Partition>>) -> String
 /// Whether a counter is complete and will also apply future posts. An in-process counter cannot
 /// fall behind, because posts that it cannot store are never appended.
 fn keeps_up(counter: &CounterInfo) -> bool {
-    is_complete(counter) && (counter.url.is_none() || problem_of(counter).is_none())
+    let has_started = counter.status.as_ref().is_ok_and(|status| !status.starting);
+    is_complete(counter) && has_started && (counter.url.is_none() || problem_of(counter).is_none())
 }
 
 /// The error for when none of `counters` keeps up.

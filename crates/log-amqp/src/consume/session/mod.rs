@@ -57,7 +57,7 @@ pub struct ConsumerStatus {
     pub connected: bool,
     /// Whether the startup protocol is complete and consuming has begun.
     pub consuming: bool,
-    /// Whether the consumer has also stopped to hold back barriers, as it does after a connect.
+    /// Whether the consumer passes barriers. It holds them back briefly after a connect.
     pub passes_barriers: bool,
     /// Whether the counter's `started` marker is on this broker; `None` until checked.
     pub started: Option<bool>,

@@ -11,6 +11,9 @@ use crate::peers::{Announcement, HeardNode, Nodes, Role};
 use headcount_log::StoreStatus;
 use headcount_replication::{CounterName, Generation};
 
+/// Stands for the named counters in [`Peers::unheard`], until a coordinator has said who they are.
+const ANY_COORDINATOR: &str = "a coordinator";
+
 /// What the broker stores about one counter, and what happened to its consumer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Facts {
@@ -238,6 +241,9 @@ fn decide_first_start(
              this broker"
         )),
         None if peers.unheard.is_empty() => Decision::Begin,
+        // Without a coordinator, nobody asks for counts. Waiting keeps the store empty, so that a
+        // restart needs no catch-up.
+        None if peers.unheard == [ANY_COORDINATOR] && !facts.awaits_peers => Decision::Listen,
         None => Decision::Await(peers.unheard.clone()),
     }
 }
@@ -314,7 +320,7 @@ pub(super) fn unheard(name: &CounterName, nodes: &Nodes) -> Vec<String> {
         .values()
         .filter(|node| node.announcement.role == Role::Coordinator);
     let Some(latest) = coordinators.max_by_key(|node| node.seen_at) else {
-        return vec!["a coordinator".to_owned()];
+        return vec![ANY_COORDINATOR.to_owned()];
     };
     let is_heard = |other: &&String| {
         *other == name.as_str() || all().filter(has_spoken).any(|node| node.name == **other)

@@ -389,6 +389,12 @@ fn a_founder_consumes_without_a_silent_counter_and_begins_once_that_is_heard() {
     };
     let waits = Decision::Await(silent.unheard.clone());
     assert_eq!(decide(&name(), FOUNDED, EMPTY, Some(&silent)), waits);
+    let unread = Peers {
+        unheard: vec![ANY_COORDINATOR.to_owned()],
+        ..Peers::default()
+    };
+    let without_readers = decide(&name(), FOUNDED, EMPTY, Some(&unread));
+    assert_eq!(without_readers, Decision::Listen);
     let awaiting = Facts {
         founding: false,
         first: false,

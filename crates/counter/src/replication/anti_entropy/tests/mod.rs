@@ -361,17 +361,14 @@ async fn without_a_complete_counter_nobody_becomes_complete() {
         assert!(Instant::now() < deadline, "both count");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    // Several rounds of both counters. The barrier epochs of the first one are drawn again.
-    let barriers = BarrierEpochs::new(Epoch(100), Entropy::default);
-    for _ in 0..3 {
-        let barrier = BatchId {
-            epoch: barriers.draw(),
-            sequence: 1,
-        };
-        let passed = world.counters[0]
-            .passed(&[barrier], Instant::now() + TEST_TIMEOUT)
-            .await;
-        assert!(passed, "rounds continue");
+    // Several rounds of both counters, each of which ends with this text.
+    for counter in world.counters.iter().cycle().take(6) {
+        counter.set_catch_up(None);
+        let waits = Some("waits for a complete counter".to_owned());
+        while counter.status().await.expect("runs").catch_up != waits {
+            assert!(Instant::now() < deadline, "rounds continue");
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
     }
     assert_eq!(world.state(0).await, (1, false));
     assert_eq!(world.state(1).await, (1, false));
