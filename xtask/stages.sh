@@ -308,7 +308,7 @@ sim() {
 # Optimizing the simulator takes longer than these runs.
 stage_simulator() {
     profile=dev
-    sim --scenarios --seeds 14
+    sim --scenarios --seeds 16
     sim --readings --seeds 1000000 --limit-s 10
     sim --readings --expiry --seeds 2
     sim --spends --seeds 4

@@ -89,9 +89,20 @@ struct Sending {
 }
 
 impl Sending {
-    fn of(post: &Post, dice: &mut Dice) -> Self {
+    fn whole(post: &Post) -> Self {
         let (path, body) = api::request(post);
         let body = Bytes::from(body.to_string());
+        Self {
+            path,
+            first: body.len(),
+            body,
+            pause: Duration::ZERO,
+            is_whole: true,
+        }
+    }
+
+    fn of(post: &Post, dice: &mut Dice) -> Self {
+        let Self { path, body, .. } = Self::whole(post);
         let is_torn = dice.below(TORN_BODIES) == 0;
         let first = if is_torn {
             dice.below(body.len() as u64) as usize
@@ -152,6 +163,16 @@ pub(crate) async fn write(cluster: Arc<SimCluster>, client: usize, plan: &Plan) 
             world.pause(PAUSE_MS).await;
         }
     }
+}
+
+/// Posts one item to one coordinator. Returns whether it acknowledged the item.
+pub(crate) async fn post_one(cluster: &SimCluster, coordinator: usize) -> bool {
+    let item = Item {
+        tenant: tenant(0),
+        id: cluster.world.below(IDS).to_string(),
+    };
+    let items = Post::Items(vec![item]);
+    post(cluster, 0, coordinator, &items, Sending::whole(&items)).await
 }
 
 /// Posts items to one coordinator. Returns whether it acknowledged them.

@@ -19,6 +19,7 @@ mod coverage;
 mod deletions;
 mod expiry;
 mod hardship;
+mod lasting_faults;
 mod link;
 mod losses;
 mod machine;

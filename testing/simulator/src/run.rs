@@ -19,7 +19,7 @@ use crate::plan::Plan;
 use crate::scenarios::Scenario;
 use crate::usage;
 use crate::world::{Outcome, World};
-use crate::{deletions, expiry, readings, spends};
+use crate::{deletions, expiry, lasting_faults, readings, spends};
 use headcount_checker::{Consistency, Flags, Item, Page, Read, Shown, What};
 
 /// The longest that a cluster takes to recover once hardship has ended.
@@ -199,6 +199,11 @@ async fn check_end(cluster: &Arc<SimCluster>, plan: &Plan) {
     }
     check(asked).await;
     // These checks write, so they come last: a cluster must recover without further batches.
+    if !is_lossy && !world.has_failed() {
+        lasting_faults::endure(cluster, coordinators).await;
+        heal(cluster, coordinators).await;
+        check(asked).await;
+    }
     if plan.has_deletions && !world.has_failed() {
         settle(cluster, async || {
             deletions::rest::takes_back(cluster, coordinators).await

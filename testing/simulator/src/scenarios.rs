@@ -14,7 +14,7 @@ use crate::cluster::SimCluster;
 use crate::machine::Death;
 use crate::moves::{self, Retirement};
 use crate::run::HEALING_MAX;
-use crate::{losses, missed_move, operator, surroundings};
+use crate::{lasting_faults, losses, missed_move, operator, surroundings};
 use headcount_model::TenantName;
 use headcount_store::StoreReader;
 use headcount_store::disk::sim_disk::Fault;
@@ -53,6 +53,10 @@ pub(crate) enum Scenario {
     UnmarkedBeforeRenewal,
     /// 37: the history arrives after the other counters have started empty, and its counter crashes
     HistoryComesLate,
+    /// 41: a named counter starts long after the others, of which one restarts meanwhile
+    CounterStartsLate,
+    /// 41: the broker and two disks are new, and the counter with the old items starts late
+    OldCounterStartsLate,
     /// 28: a counter with a full disk is replaced, and stays until it has read its queue
     FullCounterStays,
     /// 38: a coordinator misses a move, and the older counter that stays loses its disk
@@ -87,6 +91,7 @@ impl Scenario {
                 | Self::EarlyConsumer
                 | Self::JoinsAtLoneNode
                 | Self::HistoryComesLate
+                | Self::CounterStartsLate
                 | Self::FullCounterStays
                 | Self::MoveIsMissed
                 | Self::OnlyMoveIsMissed
@@ -130,6 +135,16 @@ impl Scenario {
             Self::JoinsAtLoneNode => scene.join_at_lone_node().await,
             Self::UnmarkedBeforeRenewal => scene.unmark_before_renewal(&all).await,
             Self::HistoryComesLate => scene.bring_history_late(&all).await,
+            Self::CounterStartsLate => scene.start_without_last(&all).await,
+            Self::OldCounterStartsLate => {
+                scene.start(&all).await;
+                scene.kill(&all[2..], Death::Process).await;
+                scene.kill(&all[..2], Death::Disk).await;
+                scene.empty_broker(false).await;
+                cluster.witnessed.lock().consumers.clear();
+                scene.start(&all[..2]).await;
+                scene.stays_inexact().await;
+            }
             Self::FullCounterStays => scene.replace_full(&all).await,
             Self::MoveIsMissed | Self::OnlyMoveIsMissed => scene.miss_move(&all).await,
         }
@@ -182,6 +197,21 @@ impl Scene<'_> {
         self.start_coordinators().await;
     }
 
+    /// Starts all counters but the last. They must count, although they can't be exact.
+    async fn start_without_last(&self, all: &[String]) {
+        let early = &all[..all.len() - 1];
+        self.start(early).await;
+        if self.cluster.world.happens(50) {
+            self.kill(&early[..1], Death::Process).await;
+            self.start(&early[..1]).await;
+        }
+        self.stays_inexact().await;
+        if self.most_items() == Some(0) {
+            let why = "counters count nothing while they wait for another";
+            self.cluster.world.violated(why);
+        }
+    }
+
     /// Purges a backlog that no later batch of the same coordinators follows.
     async fn purge_last_batches(&self, all: &[String]) {
         self.start(all).await;
@@ -196,9 +226,15 @@ impl Scene<'_> {
 
     /// Lets the broker lose batches that no counter has taken, while no node runs.
     async fn replace_broker(&self, keeps_definitions: bool) {
-        let (all, broker) = (self.cluster.names(), &self.cluster.broker);
+        let all = self.cluster.names();
         self.start(&all).await;
         self.kill(&all, Death::Process).await;
+        self.empty_broker(keeps_definitions).await;
+    }
+
+    /// Lets the broker lose its messages, while no coordinator runs.
+    async fn empty_broker(&self, keeps_definitions: bool) {
+        let broker = &self.cluster.broker;
         self.kill_coordinators();
         broker.stop();
         broker.replace_disk(keeps_definitions.then(|| broker.image(false)).as_ref());
@@ -341,6 +377,9 @@ impl Scene<'_> {
                 world.violated("a strong read is exact although items are missing");
             }
             sleep(LOOK_INTERVAL).await;
+        }
+        for coordinator in 0..self.coordinators {
+            lasting_faults::examine_reads(self.cluster, coordinator).await;
         }
     }
 

@@ -36,6 +36,8 @@ pub(crate) struct Doubt {
     /// The number of snapshots ingested up to that moment.
     snapshots: u64,
     has_sent_barrier: bool,
+    /// Whether the counter was new at that moment, and has reported no loss since.
+    is_founder: bool,
 }
 
 /// What the checks remember of the counters.
@@ -275,18 +277,21 @@ impl SimCluster {
         let Some(Ok(status)) = process.counter.status().now_or_never() else {
             return Ok(());
         };
+        let mut witnessed = self.witnessed.lock();
+        let is_new = status.epochs == 0 && !witnessed.consumers.contains(name);
         let since = doubt.get_or_insert(Doubt {
             snapshots: status.snapshots,
             has_sent_barrier: false,
+            is_founder: is_new,
         });
+        since.is_founder &= status.doubt_ms_ago.is_none();
         if !status.complete {
             since.has_sent_barrier |= sends_barrier;
             return Ok(());
         }
         let has_caught_up = since.has_sent_barrier && status.snapshots > since.snapshots;
+        let is_first_start = is_new || since.is_founder;
         *doubt = None;
-        let mut witnessed = self.witnessed.lock();
-        let is_first_start = status.epochs == 0 && !witnessed.consumers.contains(name);
         let mut accepted = self.published.accepted(name, process.number).into_iter();
         // Each accepted loss justifies only one completion.
         if has_caught_up || is_first_start || accepted.any(|loss| witnessed.repaired.insert(loss)) {

@@ -12,7 +12,7 @@ use crate::hardship::{BROKEN_MS, COPY_AGE_MIN};
 use crate::operator;
 use headcount_store::StoreReader;
 
-fn queue_of(name: &str) -> String {
+pub(crate) fn queue_of(name: &str) -> String {
     format!("headcount.items.0.{name}")
 }
 

@@ -133,7 +133,7 @@ impl Deletions {
     }
 
     /// From now on, the exact answers of every coordinator must reflect the change.
-    pub fn acknowledge(&mut self, _coordinator: usize, change: &Change) {
+    pub fn acknowledge(&mut self, change: &Change) {
         self.learn(change, |known| known.acknowledged = true);
     }
 

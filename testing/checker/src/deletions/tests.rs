@@ -12,7 +12,7 @@ fn ledger() -> Ledger {
     let add = Change::Add(Post::Events(vec![event("1", 0), event("2", 0)]));
     ledger.deletions.declare("t");
     ledger.deletions.attempt(&add);
-    ledger.deletions.acknowledge(0, &add);
+    ledger.deletions.acknowledge(&add);
     ledger
 }
 
@@ -54,7 +54,7 @@ fn an_attempted_deletion_may_be_visible_and_a_required_one_must_be() {
         assert_eq!(right(&mut ledger, |read| read), [2]);
         ledger.deletions.attempt(&change);
         assert_eq!(right(&mut ledger, |read| read), Vec::from_iter(left..=2));
-        ledger.deletions.acknowledge(1, &change);
+        ledger.deletions.acknowledge(&change);
         assert_eq!(right(&mut ledger, |read| read), [left]);
         let strong = |read: Read| read.consistency(Consistency::Strong);
         assert_eq!(right(&mut ledger, strong), [left]);

@@ -349,6 +349,12 @@ impl Node {
         self.0.lock().broker.delete_queue(name);
     }
 
+    /// The number of ready messages in a queue; 0 if there is no such queue.
+    #[must_use]
+    pub fn depth(&self, name: &str) -> usize {
+        self.0.lock().broker.depth(name)
+    }
+
     /// Drops the ready messages of a queue.
     pub fn purge(&self, name: &str) {
         self.0.lock().broker.purge(name);

@@ -273,11 +273,7 @@ async fn send(
             }
             match (status, json["token"].as_str()) {
                 (200, Some(token)) => {
-                    world
-                        .ledger
-                        .lock()
-                        .deletions
-                        .acknowledge(coordinator, change);
+                    world.ledger.lock().deletions.acknowledge(change);
                     Reply::Acknowledged(token.to_owned())
                 }
                 (422, _) if may_be_refused() => Reply::TenantIsErased,

@@ -251,6 +251,10 @@ impl Broker {
         }
     }
 
+    pub(crate) fn depth(&self, name: &str) -> usize {
+        self.queues.get(name).map_or(0, |queue| queue.ready.len())
+    }
+
     /// Drops the ready messages of a queue.
     pub(crate) fn purge(&mut self, name: &str) {
         if let Some(queue) = self.queues.get_mut(name) {
