@@ -20,6 +20,7 @@ mod backlog;
 mod conflicts;
 mod copies;
 mod dashboard;
+mod doubts;
 mod events;
 mod exactness;
 #[path = "../common/expiring.rs"]

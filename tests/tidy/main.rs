@@ -305,7 +305,7 @@ fn each_schedule_names_tests_and_mutants() {
             assert!(files.contains_key(&patch), "there is no {patch}");
         }
     }
-    assert_eq!(count, 40);
+    assert_eq!(count, 41);
 }
 
 /// `cargo xtask mutants --only-check` runs this test.
