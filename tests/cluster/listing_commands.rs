@@ -97,13 +97,18 @@ async fn commands_fail_with_the_cause_of_an_inexact_answer() {
             let url = &url;
             scope.spawn(move || {
                 let ran = run_at(url, &format!("{command} --retry-for-s 0"));
-                assert_eq!((ran.status.code(), &*ran.stdout), (Some(1), ""), "{ran:?}");
+                let printed = match command {
+                    "count acme" => "acme\t1\tnot exact\n",
+                    _ => "",
+                };
+                assert_eq!(
+                    (ran.status.code(), &*ran.stdout),
+                    (Some(1), printed),
+                    "{ran:?}"
+                );
                 let (_, cause) = ran.stderr.split_once("not exact: ").expect(&ran.stderr);
                 assert!(cause.contains("broker"), "{command}: {ran:?}");
             });
         }
-        let marked = run_at(&url, "count acme --consistency session");
-        assert_eq!(marked.stdout, "acme\t1\tnot exact\n", "{marked:?}");
-        assert_eq!(marked.status.code(), Some(1));
     });
 }

@@ -23,7 +23,8 @@ struct ById {
 }
 
 impl PublicClient {
-    /// Returns the meters of all tenants that begin with `prefix`, by a strong read.
+    /// Returns the meters of all tenants that begin with `prefix`, by a strong read
+    /// unless [`Self::with_session_lookups`] was called.
     ///
     /// # Errors
     /// [`ReadError`]. A list that the service has cut short is inexact.
@@ -34,7 +35,8 @@ impl PublicClient {
         self.names_at("meters", &[("prefix", prefix)]).await
     }
 
-    /// Returns the meters of one tenant, by a strong read.
+    /// Returns the meters of one tenant, by a strong read
+    /// unless [`Self::with_session_lookups`] was called.
     ///
     /// # Errors
     /// [`ReadError`]. A list that the service has cut short is inexact.

@@ -25,7 +25,8 @@ struct Raised {
 }
 
 impl PublicClient {
-    /// Returns the horizon, by a strong read.
+    /// Returns the horizon, by a strong read
+    /// unless [`Self::with_session_lookups`] was called.
     ///
     /// # Errors
     /// [`ClientError`].

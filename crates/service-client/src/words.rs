@@ -15,7 +15,7 @@ pub fn remedy(error: &ClientError) -> &'static str {
         ClientError::Unavailable {
             status: INEXACT_STATUS,
             ..
-        } => "; see `headcount status`, or print the inexact result with --consistency session",
+        } => "; see `headcount status`, or accept an inexact result with --consistency eventual",
         _ if error.is_retryable() => {
             "; check --url and `headcount status`, then run the command again"
         }

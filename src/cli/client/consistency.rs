@@ -1,6 +1,6 @@
 //! The `--consistency` flag of the commands that only read.
 //!
-//! Invariant: without the flag, a command needs only one counter, and prints no inexact row.
+//! Invariant: without the flag, a command needs only one counter, and retries an inexact answer.
 
 use clap::Args;
 use headcount_service_client::ServiceClient;
@@ -10,8 +10,7 @@ use headcount_service_client::ServiceClient;
 pub(crate) struct ConsistencyArgs {
     /// How to read: session (exact, or marked), strong (confirmed by a majority of the counters, or
     /// an error) or eventual (no guarantee, no waiting). By default, a session read is retried
-    /// until it is exact, and nothing inexact is printed. Except with eventual, the exit status is
-    /// 1 if the result is not exact.
+    /// until it is exact. Except with eventual, the exit status is 1 if the result is not exact.
     #[arg(long, value_name = "LEVEL", value_parser = ["session", "strong", "eventual"])]
     consistency: Option<String>,
 }

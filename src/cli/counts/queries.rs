@@ -7,6 +7,7 @@ use std::fmt::Write;
 use std::io::IsTerminal;
 use std::path::Path;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::json;
 
@@ -64,22 +65,31 @@ pub(crate) async fn count(args: CountArgs) -> Result<bool, ListError> {
     };
     let service = connect(&args.node, &args.key, args.retry.retry_for_s, tell)?;
     let service = args.consistency.applied_to(service);
+    let latest = Mutex::new(None);
     let read = || async {
         let counts = service.api.counts_with(&params).await?;
         let is_exact = counts.iter().all(|(row, _)| row.exact);
-        service.check_exact(is_exact).await.map(|()| counts)
+        *latest.lock() = Some(counts);
+        service.check_exact(is_exact).await
     };
-    let counts = service.retried(read).await?;
+    let outcome = service.retried(read).await;
+    // Counts that stay inexact are still worth printing, because each has its mark.
+    let Some(counts) = latest.into_inner() else {
+        return outcome.map(|()| false).map_err(ListError::from);
+    };
     let mut listing = Listing::new(WORDING);
     for (row, _) in &counts {
         listing.add_page(row.exact, &row.missing_partitions);
     }
+    let verdict = outcome
+        .map_err(ListError::from)
+        .and_then(|()| listing.verdict(&args.consistency));
     if args.json {
         let row = |(count, erased)| Row { count, erased };
         let counts = counts.into_iter().map(row).collect();
         let exact = listing.is_exact;
         let is_written = print_json(&Counts { counts, exact });
-        return listing.verdict(&args.consistency).map(|()| is_written);
+        return verdict.map(|()| is_written);
     }
     let mut text = String::new();
     let mut empty = Vec::new();
@@ -97,7 +107,7 @@ pub(crate) async fn count(args: CountArgs) -> Result<bool, ListError> {
     if let Some(hint) = meters.for_tenants(&empty).await {
         warn(&hint, false);
     }
-    listing.verdict(&args.consistency).map(|()| true)
+    verdict.map(|()| true)
 }
 
 /// The suffix that marks an inexact count; empty for an exact count.

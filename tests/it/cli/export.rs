@@ -250,7 +250,8 @@ fn an_inexact_count_is_retried_and_then_fails_with_the_cause() {
     assert_eq!(output(&url, "count a"), "a\t7\n");
     let (url, _) = scripted(vec![counts(6, false), not_ready()]);
     let cause = "not exact: The broker cannot be reached; see";
-    assert_eq!(failure(&url, "count a --retry-for-s 0", cause), "");
+    let printed = failure(&url, "count a --retry-for-s 0", cause);
+    assert_eq!(printed, "a\t6\tnot exact\n");
 }
 
 #[test]
