@@ -62,8 +62,6 @@ export const COUNTED = {
   listingOf(selection) {
     const { tenant, meter, of, from, to } = selection;
     const [query, marks] = [queryOf(selection), marksOf(selection)];
-    // What was posted at other coordinators is billed too.
-    query.set("consistency", "strong");
     return {
       route: ROUTE,
       query,

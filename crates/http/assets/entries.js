@@ -61,8 +61,6 @@ export const dimensionsOf = ({ dimensions }) => Object.entries(dimensions).sort(
 export function listingOf(selection) {
   const { tenant, meter, from } = selection;
   const query = queryOf(selection);
-  // What was posted at other coordinators is billed too.
-  query.set("consistency", "strong");
   const row = (/** @type {Entry} */ entry) => {
     const { id, time, revision, values } = entry;
     const dimensions = dimensionsOf(entry).map((pair) => pair.map((it) => JSON.stringify(it)).join(":"));

@@ -176,8 +176,6 @@ export async function findMeters({ prefix }, signal) {
 export function liveTotals(selection, span) {
   const { meter, measure, of } = selection;
   const query = wholeQuery({ ...selection, cursor: "" }, span);
-  // What was posted at other coordinators is billed too.
-  query.set("consistency", "strong");
   const labels = [meter, measure].filter(Boolean).map(csvField).join();
   const isRunning = Date.now() < Date.parse(span.to);
   return {
