@@ -212,16 +212,19 @@ def main() -> None:
     parser.add_argument("--program", default="headcount")
     parser.add_argument("--secrets", type=Path, required=True, help="as for spends.py")
     parser.add_argument("--readings", type=int, default=2_000_000, help=f"of the backfill; at least {READINGS_MIN:,}")
+    parser.add_argument("--coordinators", type=int, default=1, help="with several, only counts are measured")
     options = parser.parse_args()
     if options.readings < READINGS_MIN:
         parser.error(f"--readings must be at least {READINGS_MIN:,}")
     authorization = add_key(options.program)
-    with cluster(options.program, options.secrets, partitions=1, coordinators=1) as nodes:
-        (service,) = nodes.coordinators
+    with cluster(options.program, options.secrets, partitions=1, coordinators=options.coordinators) as nodes:
+        service = nodes.coordinators[0]
         authorize(service, authorization)
         contender = HeadcountBilling(options.program, service, authorization.removeprefix("Bearer "))
         with contender.client:
-            figures = measure_counts(contender) | measure_spends(contender, nodes, options.readings)
+            figures = measure_counts(contender)
+            if options.coordinators == 1:
+                figures |= measure_spends(contender, nodes, options.readings)
     print(json.dumps(figures))
 
 
