@@ -200,8 +200,9 @@ impl PartitionedCoordinator {
         let (posts, bytes) = waiting.fold((0, 0), add);
         metrics::gauge!(telemetry::POSTS_WAITING).set(posts as f64);
         metrics::gauge!(telemetry::POSTS_WAITING_BYTES).set(bytes as f64);
-        if self.is_partitioned() {
-            // Each partition's log overwrites these gauges, so restore the combined state.
+        let has_broker = |part: &Coordinator| part.inner.reader.rounds.is_log_shared();
+        if self.parts.iter().any(has_broker) {
+            // Each partition's publisher overwrites these gauges, and may not know of an alarm.
             let log = self.log_state();
             let flag = |is: bool| f64::from(u8::from(is));
             metrics::gauge!(telemetry::BROKER_CONNECTED).set(flag(log.connected));
