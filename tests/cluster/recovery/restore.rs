@@ -6,6 +6,7 @@ use crate::broker::Broker;
 use crate::cluster::{Cluster, Setup};
 use crate::invariant_checker::Load;
 use crate::node::{ApiResponse, items};
+use crate::operations::status::status;
 use crate::wait;
 
 const NAMES: [&str; 3] = ["c1", "c2", "c3"];
@@ -123,8 +124,8 @@ async fn a_broker_restored_from_definitions_is_not_taken_for_the_old_one() {
             ready.text
         );
     }
-    assert_eq!(cluster.get(0, "/readyz").await.status, 503);
-    assert_eq!(cluster.get(0, "/readyz?for=writes").await.status, 200);
+    let only_posts = ["accepts posts: yes", "answers exactly: NO"];
+    status(&mut cluster, &only_posts, false);
     cluster.shows_nothing_exactly("asd", 500).await;
     cluster.accept_loss();
     assert_eq!(cluster.exact_count(0, "asd", "").await, 10);
