@@ -73,8 +73,7 @@ impl<S: Store> CounterNode<S> {
         let ask = Arc::clone(&store_status);
         let deliveries = AmqpDeliveries::start(amqp.clone(), name.clone(), ask, nodes);
         let learn = learn_service(amqp.origin.clone(), Arc::clone(&store_status));
-        let consumer = deliveries.status();
-        let health = amqp.health.clone();
+        let connection = connection(deliveries.status(), amqp.health.clone());
         let consuming = deliveries.status();
         let announce = announce(settings.own, &amqp, reader, store_status, consuming);
         let (node, own) = (format!("{name}-{life:016x}"), announce());
@@ -90,7 +89,7 @@ impl<S: Store> CounterNode<S> {
             }
         });
         let (task, counter) = CounterTask::new(name.to_string(), life, store, deliveries);
-        let counter = counter.with_connection(move || connection(&consumer.borrow(), &health));
+        let counter = counter.with_connection(connection);
         let control = task.control();
         let role = AmqpRole::Counter {
             name: name.clone(),
@@ -210,8 +209,15 @@ fn learn_service(
     }
 }
 
-/// Describes the counter's connection to the broker.
-fn connection(consumer: &ConsumerStatus, health: &BrokerHealth) -> LogConnection {
+/// Returns a function that describes the counter's connection to the broker.
+fn connection(
+    consumer: watch::Receiver<ConsumerStatus>,
+    health: BrokerHealth,
+) -> impl Fn() -> LogConnection {
+    move || describe(&consumer.borrow(), &health)
+}
+
+fn describe(consumer: &ConsumerStatus, health: &BrokerHealth) -> LogConnection {
     let disconnected = match health.queue_error() {
         Some(error) if !consumer.consuming => Some(format!("it cannot consume: {error}")),
         _ if consumer.connected => None,
