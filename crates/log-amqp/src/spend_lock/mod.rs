@@ -254,6 +254,10 @@ impl Shared {
     }
 
     fn outage(&self, state: &State) -> Option<String> {
+        if self.has_alarm() {
+            // Spends are rejected before they ask for the lock, so the state shows nothing.
+            return self.obstacle(state);
+        }
         let why = match state.outage(self.holder(state), Instant::now())? {
             Outage::NoHolder => "no coordinator holds the spend lock".to_owned(),
             Outage::Failed(why) => why,
