@@ -162,7 +162,10 @@ async fn an_empty_counter_detects_a_loss_from_a_peer_with_data() {
     let mut counter = cluster.counter_over("c1", Arc::new(Mutex::new(full)));
     let mut empty = cluster.counter("c2");
     let _log = cluster.coordinator(&["c1", "c2"]);
-    let (_, ()) = tokio::join!(counter.take(), empty.is_told_of_loss("counter c2 began empty"));
+    let (_, ()) = tokio::join!(
+        counter.take(),
+        empty.is_told_of_loss("counter c2 began empty")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
