@@ -20,7 +20,7 @@ import httpx
 import pytest
 from harness import WAIT_MAX_S, Proxy, Service, until
 from test_hosts import running
-from test_reserve_python import CANCELLED, OPEN, settled, stored
+from test_reserve_python import OPEN, ZEROS, settled, stored
 
 # The servers take four characters for a token, so a prompt has 100 tokens.
 PROMPT_CHARS = 400
@@ -127,10 +127,10 @@ class Scenarios(ABC):
             assert stored(service, "left") == [OPEN]
         with chat.http.stream("POST", "/chat", params=question("impatient", "think")):
             assert stored(service, "impatient") == [OPEN]
-        bills = {"whole": settled(200), "rejected": CANCELLED, "broken": settled(103)}
-        bills |= {"left": settled(103), "impatient": settled(100)}
+        bills = {"whole": [settled(200)], "rejected": [], "broken": [settled(103)]}
+        bills |= {"left": [settled(103)], "impatient": [settled(100)]}
         until(lambda: all(stored(service, tenant) != [OPEN] for tenant in bills))
-        assert [stored(service, tenant) for tenant in bills] == [[bill] for bill in bills.values()]
+        assert {tenant: stored(service, tenant) for tenant in bills} == bills
         with chat.paused("deploy"):
             chat.stop()
         assert stored(service, "deploy") == [settled(103)]
@@ -163,7 +163,7 @@ class Scenarios(ABC):
         service.start()
         chat.stop()
         assert stored(service, "before") == [settled(200)]
-        assert stored(service, "during") == [settled(200) if fail_open else CANCELLED]
+        assert stored(service, "during") == [settled(200) if fail_open else ZEROS]
 
     def test_a_stream_belongs_to_its_first_month(self, start: Start, service: Service, tmp_path: Path) -> None:
         (tmp_path / "clock").write_text("2025-05-31T21:59:59.999999+00:00")

@@ -56,10 +56,12 @@ const methods = {
       return { status, code, message, time, may_count: mayCount };
     }
   },
-  reserve: (tenant, { estimate, used, limits, dimensions, deadline, fail_open: failOpen }) =>
-    client
-      .reserve(tenant, estimate, { limits, dimensions, failOpen, deadlineMs: deadline * 1000 }, (call) => call.set(used))
-      .then(() => "served", (error) => error.name),
+  reserve(tenant, { estimate, used, deadline, fail_open: failOpen, release_after: releaseAfter, ...rest }) {
+    const times = { deadlineMs: deadline * 1000, releaseAfterMs: releaseAfter && releaseAfter * 1000 };
+    return client
+      .reserve(tenant, estimate, { ...rest, ...times, failOpen }, (call) => call.set(used))
+      .then(() => "served", (error) => error.name);
+  },
   void_readings: (tenant, ids) => client.voidReadings(tenant, ids),
   lookup_reading: (tenant, id) => client.lookupReading(tenant, id),
   readings: (tenant, given) => all(client.readings(tenant, { ...given, pageSize: 2 })),

@@ -47,8 +47,8 @@ async def spend(client: Any, given: dict[str, Any], deadline: float | None = Non
 async def reserve(client: Any, tenant: str, given: dict[str, Any]) -> str:
     limits = [headcount.Limit(**keywords(it)) for it in given["limits"]]
     options = {name: given.get(name) for name in ("dimensions", "deadline")}
-    fail_open = given.get("fail_open", False)
-    block = client.reserve(tenant, given["estimate"], limits=limits, fail_open=fail_open, **options)
+    options.update({name: given[name] for name in ("fail_open", "id", "release_after") if name in given})
+    block = client.reserve(tenant, given["estimate"], limits=limits, **options)
     try:
         async with AsyncExitStack() as stack:
             is_async = isinstance(client, headcount.AsyncClient)
@@ -80,6 +80,9 @@ def steps(start: str, end: str, step: str, tz: str) -> dict[str, str]:
 
 
 def plain(it: object) -> object:
+    if isinstance(it, headcount.LimitState):
+        # As the service has it.
+        return {name: value for name, value in vars(it).items() if name != "skipped" or value}
     return f"{it:f}" if isinstance(it, Decimal) else getattr(it, "__dict__", str(it))
 
 

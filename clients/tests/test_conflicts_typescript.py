@@ -49,10 +49,12 @@ def test_typescript_throws_a_conflicting_repeat_once_and_from_no_read(script: Sc
 def test_typescript_throws_a_correction_that_loses(script: Script) -> None:
     script("""
         const call = await client.reserve("a", { n: 1000 }, { limits: [{ meter: "n", max: 5000 }], deadlineMs: 3e5 });
-        const correct = (revision) =>
-          client.addReading({ tenant: "a", id: call.id, time: call.time, values: { n: 70 }, revision });
+        const correct = (revision, n = 70) =>
+          client.addReading({ tenant: "a", id: call.id, time: call.time, values: { n }, revision });
         call.set({ n: 700 });
         call.settle();
+        await client.flush();
+        await correct(2, 90);
         await client.flush();
         await client.voidReadings("a", "gone");
         faults.push(() => Promise.reject(new TypeError("fetch failed", { cause: { code: "ECONNREFUSED" } })));

@@ -70,7 +70,7 @@ def test_sigterm_delivers_for_all_clients_settles_and_kills(
         KILLED,
     )
     assert done.stdout == "" and [service.count(it) for it in ("a", "spool", "async")] == [3, 3, 1]
-    assert stored(service, "memory") == stored(service, "file") == [(2, {"n": "2"}, {})]
+    assert stored(service, "memory") == stored(service, "file") == [(0, {"n": "2"}, {})]
     assert list(home.iterdir()) == []
 
 

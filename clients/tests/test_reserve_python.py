@@ -17,16 +17,19 @@ from harness import WAIT_MAX_S, Proxy, Service, answer, problem
 
 ANN = {"user": "ann"}
 OPEN = (0, {"tokens": "4000"}, {**ANN, "headcount_reserved": "true"})
-CANCELLED = (2, {"tokens": "0"}, {})
+# What a cancellation leaves if its estimate was never stored.
+ZEROS = (0, {"tokens": "0"}, {})
 UNAVAILABLE = problem(503, "unavailable")
 
 
 def settled(tokens: int) -> tuple:
-    return 2, {"tokens": str(tokens)}, ANN
+    return 0, {"tokens": str(tokens)}, ANN
 
 
 def stored(service: Service, tenant: str) -> list[tuple]:
     readings = service.http.get(f"/items/{tenant}/readings").json()["readings"]
+    for it in readings:
+        it["dimensions"].pop("headcount_release_at", None)
     return [(it["revision"], it["values"], it["dimensions"]) for it in readings]
 
 
@@ -55,8 +58,9 @@ class User:
 
     @contextlib.contextmanager
     def reserve(self, tenant: str, max: int = 5000, tokens: float = 4000, **options: Any) -> Iterator[Any]:
+        estimate = {"tokens": tokens, **options.pop("more", {})}
         options = {"limits": [self.hc.Limit("tokens", max)], "dimensions": ANN, "deadline": WAIT_MAX_S, **options}
-        block = self.client.reserve(tenant, {"tokens": tokens}, **options)
+        block = self.client.reserve(tenant, estimate, **options)
         call = self.wait(getattr(block, f"__{self.prefix}enter__")())
         with contextlib.ExitStack() as stack:
             stack.push(lambda *error: self.wait(getattr(block, f"__{self.prefix}exit__")(*error)))
@@ -99,11 +103,11 @@ def test_exactly_the_valid_notes_are_billed(user: User, service: Service) -> Non
             with pytest.raises(ValueError):
                 call.add(note)
         raise KeyError
-    assert user.billed("a") == [(2, {"tokens": "0", "usd": "90000000000000000000.3", "images": "2"}, ANN)]
+    assert user.billed("a") == [(0, {"tokens": "0", "usd": "90000000000000000000.3", "images": "2"}, ANN)]
     assert user.wait(user.client.lookup_reading("a", call.id)).meters["usd"].time == call.time
     with user.reserve("unused") as call:
         call.set({"tokens": 0})
-    assert user.billed("unused") == [CANCELLED]
+    assert user.billed("unused") == []
     with user.reserve("closed") as call:
         call.add({"tokens": 5})
         user.close()
@@ -112,53 +116,79 @@ def test_exactly_the_valid_notes_are_billed(user: User, service: Service) -> Non
             call.set({"tokens": 6})
 
 
-@pytest.mark.parametrize("note", [{}, {"tokens": None}, {"usd": 2}])
-def test_a_normal_end_bills_the_estimate_of_an_unnoted_meter_and_raises(user: User, note: dict[str, Any]) -> None:
-    with pytest.raises(RuntimeError, match="without a note of 'tokens'.* 0 if"), user.reserve("a") as call:
-        call.add(note)
-    noted = {meter: str(it) for meter, it in note.items() if it}
-    assert user.billed("a") == [(2, {"tokens": "4000", **noted}, ANN)]
+@pytest.mark.parametrize("note", [{}, {"tokens": None}])
+def test_a_normal_end_without_a_note_bills_nothing_and_raises(user: User, note: dict[str, Any]) -> None:
+    with pytest.raises(RuntimeError, match="'tokens', so nothing is billed.* cancel"), user.reserve("a") as call:
+        call.add(note, dimensions={"model": "large"})
+    assert user.billed("a") == []
+
+
+def test_a_normal_end_bills_the_estimate_of_a_forgotten_meter_and_raises(user: User) -> None:
+    with pytest.raises(RuntimeError, match="note of 'tokens', so the estimate is billed"), user.reserve("a") as call:
+        call.add({"usd": 2})
+    assert user.billed("a") == [(0, {"tokens": "4000", "usd": "2"}, ANN)]
     assert user.serve("a") == "LimitExceeded"
+
+
+def test_a_meter_with_an_estimate_of_0_needs_no_note(user: User) -> None:
+    assert user.serve("a", more={"images": 0}) == "served"
+    assert user.billed("a") == [(0, {"tokens": "200", "images": "0"}, ANN)]
+
+
+def test_cancel_frees_the_estimate_at_once_and_drops_the_notes(user: User) -> None:
+    with user.reserve("a") as call:
+        call.add({"tokens": 5, "usd": 1})
+        call.cancel()
+        assert user.serve("a") == "served"
+        with pytest.raises(RuntimeError, match="settled"):
+            call.add({"tokens": 1})
+    with user.reserve("a") as call:
+        call.cancel()
+    with user.reserve("a") as call:
+        call.add({"tokens": 200})
+    call.cancel()
+    assert user.billed("a") == [settled(200)] * 2
+
+
+def test_a_note_names_the_final_dimensions(user: User) -> None:
+    six = {f"d{n}": str(n) for n in range(6)}
+    with user.reserve("a", dimensions={**ANN, **six, "model": "alias"}) as call:
+        call.add({"tokens": 1}, dimensions={"model": "small", "user": None})
+        call.set({}, dimensions={"model": "large", "region": "eu"})
+        for wrong in {"ninth": 1}, {"region": None, "headcount_reserved": True}:
+            with pytest.raises(ValueError):
+                call.add({"tokens": 10}, dimensions=wrong)
+        call.add({"tokens": 1})
+    assert user.billed("a") == [(0, {"tokens": "2"}, {**six, "model": "large", "region": "eu"})]
 
 
 def test_closing_an_open_reservation_bills_only_notes(user: User, service: Service) -> None:
     with user.reserve("a"):
         user.close()
-    assert stored(service, "a") == [CANCELLED]
+    assert stored(service, "a") == []
 
 
-def test_only_pending_settlements_cause_a_second_spend(user: User, proxy: Proxy, tmp_path: Path) -> None:
-    eight, marked = {f"d{n}": n for n in range(8)}, {"headcount_reserved": False}
-    for wrong in {"tokens": 0}, {"tokens": -1}, {"dimensions": eight}, {"dimensions": marked}:
+def test_a_malformed_reservation_is_not_sent(user: User, proxy: Proxy) -> None:
+    estimates = [{"tokens": 0}, {"tokens": -1}, {"more": {"usd": -1}}]
+    dimensions = [{"dimensions": it} for it in ({f"d{n}": n for n in range(9)}, {"headcount_reserved": False})]
+    releases = [{"release_after": it} for it in (0, float("nan"), 31_536_001)]
+    for wrong in [*estimates, *dimensions, *releases, {"id": "a" * 4000}]:
         assert user.serve("a", **wrong) == "ValueError" and not proxy.seen
     assert user.serve("a" * 4000) == "ValueError" and not proxy.seen
-    for tenant, spool in ("memory", None), ("spool", tmp_path):
-        user.open(spool=spool)
-        user.wait(user.client.add_reading("other", "", {"tokens": 1}))
-        assert [user.serve(tenant, max=4200) for _ in range(3)] == ["served", "served", "LimitExceeded"]
-        proxy.seen.clear()
-        assert (user.serve(tenant, max=4200), len(proxy.seen)) == ("LimitExceeded", 1)
-        with pytest.raises(user.hc.DeliveryError, match="other"):
-            user.billed(tenant)
-        assert user.billed(tenant) == [settled(200)] * 2
 
 
 def test_spends_without_a_decision(user: User, proxy: Proxy) -> None:
     for tenant, fault, fail_open, outcome, bill in [
-        ("lost", lambda forward: (forward(), UNAVAILABLE(forward))[1], False, "SpendError", [CANCELLED]),
+        ("lost", lambda forward: (forward(), UNAVAILABLE(forward))[1], False, "SpendError", []),
         ("outage", UNAVAILABLE, True, "served", [settled(200)]),
         ("key", problem(401, "unauthorized"), True, "SpendError", []),
     ]:
         proxy.faults = [fault]
         assert (user.serve(tenant, fail_open=fail_open), user.billed(tenant)) == (outcome, bill)
-    user.serve("refused")
-    proxy.faults = [passing, passing, UNAVAILABLE]
-    assert user.serve("refused", fail_open=True) == "served"
-    assert user.billed("refused") == [settled(200)] * 2
 
     user.open(retry_for=3600)
     proxy.faults = [problem(429, "rate-limited")] + [answer(503, headers={"Retry-After": "10"})]
-    assert (user.serve("mixed", fail_open=True, deadline=9), user.billed("mixed")) == ("SpendError", [CANCELLED])
+    assert (user.serve("mixed", fail_open=True, deadline=9), user.billed("mixed")) == ("SpendError", [ZEROS])
     limited = {"type": "urn:headcount:problem:rate-limited"}
     proxy.faults = [answer(429, json=limited, headers={"Retry-After": "10"})] * 2
     assert [user.serve("limited", fail_open=True, deadline=5) for _ in range(2)] == ["SpendError"] * 2
@@ -208,7 +238,7 @@ def test_only_a_followed_410_fails_open(user: User, service: Service, proxy: Pro
     outage = answer(503, headers={"Retry-After": "10"})
     for tenant, limits, faults, outcome, bill in [
         ("followed", [balance], [passing, outage], "served", [settled(200)]),
-        ("limited", [balance], [problem(429, "limited"), passing, outage], "SpendError", [CANCELLED]),
+        ("limited", [balance], [problem(429, "limited"), passing, outage], "SpendError", [ZEROS]),
         ("final", [balance, lifetime], [], "SpendError", []),
     ]:
         proxy.faults = faults
@@ -231,7 +261,7 @@ def test_amounts_that_round_to_0_are_0(user: User) -> None:
     assert [user.serve("a", tokens=it) for it in (5e-13, 6e-13)] == ["ValueError", "served"]
     with user.reserve("b") as call:
         call.add({"tokens": -5e-13})
-    assert user.billed("b") == [CANCELLED]
+    assert user.billed("b") == []
 
 
 def test_settlements_beyond_a_full_spool_are_kept(user: User, proxy: Proxy, tmp_path: Path) -> None:
@@ -275,7 +305,7 @@ def test_cancelling_or_closing_during_the_spend(hc: Any, service: Service, proxy
             with pytest.raises(RuntimeError if closes else asyncio.CancelledError):
                 await task
             await client.flush()
-            assert stored(service, "a") == [CANCELLED]
+            assert stored(service, "a") == []
 
     asyncio.run(main())
 

@@ -20,8 +20,10 @@ PRELUDE = """
 import assert from "node:assert/strict";
 import { Client, HeadcountError, SpendError, balance, daily, monthly } from "headcount";
 const [url, spool] = process.argv.slice(1), same = assert.deepEqual;
-const ANN = { user: "ann" }, ESTIMATE = { tokens: 4000, calls: 1 }, CANCELLED = [2, { tokens: "0", calls: "0" }, {}];
-const settled = (tokens) => [2, { tokens: String(tokens), calls: "0" }, ANN];
+const ANN = { user: "ann" }, ESTIMATE = { tokens: 4000, calls: 1 };
+// What a cancellation leaves if its estimate was never stored.
+const ZEROS = [0, { tokens: "0", calls: "0" }, {}];
+const settled = (tokens) => [0, { tokens: String(tokens), calls: "0" }, ANN];
 
 // Each spend meets the next rule, and the last rule stays.
 const pass = (forward) => forward();
@@ -29,7 +31,8 @@ const problem = (status, headers) => () => Response.json({ type: "urn:headcount:
 let client, error, spends = 0, rules = [pass], postRule = pass;
 const onSpends = (...given) => ([rules, spends] = [given, 0]);
 async function faulty(target, init) {
-  const rule = target.endsWith("/spend") ? rules[Math.min(spends++, rules.length - 1)] : postRule;
+  const isSpend = ["/spend", "/reserve"].includes(new URL(target).pathname);
+  const rule = isSpend ? rules[Math.min(spends++, rules.length - 1)] : postRule;
   return rule(() => fetch(target, init), init.body);
 }
 const start = (more) => (client = new Client(url, { maxAgeMs: 3.6e6, fetch: faulty, ...more }));
@@ -39,7 +42,8 @@ const use = (call, tokens = 200) => (call.add({ tokens, calls: 0 }), "result");
 const serve = (tenant, more, work = use) =>
   client.reserve(tenant, ESTIMATE, options(more), work).then(() => "served", (it) => (error = it).name);
 const listed = async (tenant) => (await (await fetch(`${url}/items/${tenant}/readings`)).json()).readings;
-const stored = async (tenant) => (await listed(tenant)).map((it) => [it.revision, it.values, it.dimensions]);
+const row = ({ revision, values, dimensions: { headcount_release_at, ...rest } }) => [revision, values, rest];
+const stored = async (tenant) => (await listed(tenant)).map(row);
 const billed = (tenant) => ((postRule = pass), client.flush().then(() => stored(tenant)));
 const warnings = [];
 console.warn = console.error = (line) => warnings.push(line);
@@ -64,23 +68,24 @@ def test_typescript_bills_exactly_what_was_noted(script: Script) -> None:
         for (const bad of [{ usd: "many" }, { big }, many(11)]) {
           assert.throws(() => call.add({ tokens: 1, ...bad }), RangeError);
         }
-        const reading = { tenant: "a", id: call.id, time: call.time };
-        await client.addReading({ ...reading, values: { tokens: 0, calls: 0 }, revision: 1 });
-        await client.flush();
         call.settle();
         for (const note of [call.add, call.set]) assert.throws(() => note({ tokens: 1 }), /is settled/);
         const sums = { tokens: "5000", calls: "0", usd: "0.3", tiny: "0.000000000001", back: "-45" };
-        same(await billed("a"), [[2, { ...sums, big: "90000000000000000000.000000000003" }, ANN]]);
+        same(await billed("a"), [[0, { ...sums, big: "90000000000000000000.000000000003" }, ANN]]);
         same(new Date((await listed("a"))[0].time), new Date(call.time));
 
-        same(await client.reserve("b", ESTIMATE, options({ dimensions: many(7) }), async (it) => use(it)), "result");
+        same(await client.reserve("b", ESTIMATE, options({ dimensions: many(8) }), async (it) => use(it)), "result");
         onSpends(pass);
-        for (const dimensions of [many(8), { headcount_reserved: false }]) {
+        for (const dimensions of [many(9), { headcount_reserved: false }]) {
           same(await serve("c", { dimensions }), "RangeError");
         }
         for (const bad of [{}, { tokens: 0 }, { tokens: 1e-13 }, { tokens: 5, calls: -1 }]) {
           await assert.rejects(client.reserve("c", bad, options()), RangeError);
         }
+        for (const releaseAfterMs of [0, NaN, "9", 31_536_000_001]) {
+          same(await serve("c", { releaseAfterMs }), "RangeError");
+        }
+        same([await serve("c", { id: "a".repeat(4000) }), await serve("c", { id: 1.5 })], ["RangeError", "TypeError"]);
         same(await serve("c", { deadline: 1 }), "TypeError");
         same([spends, await billed("c")], [0, []]);
     """)
@@ -90,20 +95,20 @@ def test_typescript_settles_on_every_way_out(script: Script) -> None:
     script("""
         const fail = (tokens) => async (call) => { call.add({ tokens }); throw new URIError(); };
         same([await serve("a", {}, fail(3)), await billed("a")], ["URIError", [settled(3)]]);
-        same([await serve("b", {}, fail(null)), await billed("b"), warnings], ["URIError", [CANCELLED], []]);
+        same([await serve("b", {}, fail(null)), await billed("b"), warnings], ["URIError", [], []]);
         await serve("d", {}, (call) => (use(call, 0), call.settle()));
-        same([await billed("d"), warnings], [[CANCELLED], []]);
+        same([await billed("d"), warnings], [[], []]);
 
         const controller = new AbortController(), { signal } = controller;
         onSpends((forward) => forward().finally(() => controller.abort()));
-        same([await serve("e", { signal }), await billed("e")], ["AbortError", [CANCELLED]]);
+        same([await serve("e", { signal }), await billed("e")], ["AbortError", []]);
         same([await serve("f", { signal }), await billed("f")], ["AbortError", []]);
 
         const call = await client.reserve("g", ESTIMATE, options());
         call.add({ tokens: 7 });
         onSpends((forward) => forward().finally(() => client.close()));
         same(await serve("h", {}, () => assert.fail()), "HeadcountError");
-        same([await stored("g"), await stored("h")], [[settled(7)], [CANCELLED]]);
+        same([await stored("g"), await stored("h")], [[settled(7)], []]);
         assert.throws(() => call.add({ tokens: 1 }), HeadcountError);
 
         onSpends(pass);
@@ -113,16 +118,16 @@ def test_typescript_settles_on_every_way_out(script: Script) -> None:
     script('start({ spool }); same([await stored("end"), await billed("exit")], [[settled(8)], [settled(9)]]);')
 
 
-def test_typescript_keeps_the_estimate_of_a_meter_without_a_note(script: Script) -> None:
+def test_typescript_keeps_the_estimate_of_a_forgotten_meter(script: Script) -> None:
     script("""
-        const kept = (tokens) => [[2, { tokens, calls: "1" }, ANN]], partly = (call) => call.add({ tokens: 200 });
+        const kept = (tokens) => [[0, { tokens, calls: "1" }, ANN]], partly = (call) => call.add({ tokens: 200 });
         const limits = [{ meter: "calls", max: 2 }], outcomes = [];
         for (let n = 0; n < 3; n++) outcomes.push(await serve("capped", { limits }, partly));
         same(outcomes, ["HeadcountError", "HeadcountError", "LimitExceeded"]);
         same([await serve("a", {}, partly), await billed("a")], ["HeadcountError", kept("200")]);
         assert.match(error.message, /no note for "calls", .* 0 if it is unused/);
-        same([await serve("b", {}, () => {}), await billed("b"), warnings], ["HeadcountError", kept("4000"), []]);
-        assert.match(error.message, /"tokens", "calls"/);
+        await client.reserve("b", { tokens: 4000, calls: 0 }, options(), partly);
+        same([await billed("b"), warnings], [[settled(200)], []]);
 
         const call = await client.reserve("c", ESTIMATE, options());
         call.add({ tokens: 200, calls: null });
@@ -131,24 +136,56 @@ def test_typescript_keeps_the_estimate_of_a_meter_without_a_note(script: Script)
     """)
 
 
-def test_typescript_delivers_pending_settlements_before_it_refuses(script: Script) -> None:
+def test_typescript_bills_nothing_without_a_note_and_throws_unless_cancelled(script: Script) -> None:
     script("""
-        for (const [tenant, more] of [["spool", { spool }], ["queue", {}]]) {
-          start(more);
-          for (let n = 0; n < 2; n++) same(await serve(tenant, { max: 4200 }), "served");
-          same(await serve(tenant, { max: 4200 }), "LimitExceeded");
-          same(error.limits, [{ total: "400", remaining: "3800", exceeded: true }]);
-          assert(error instanceof HeadcountError && !(error instanceof SpendError));
-          onSpends(pass);
-          same([await serve(tenant, { max: 4200 }), spends], ["LimitExceeded", 1]);
-          same(await billed(tenant), [settled(200), settled(200)]);
-        }
-        await serve("b");
-        onSpends((forward) => forward().finally(() => client.flush()), pass);
-        same(await serve("b", { max: 5000 }), "served");
-        await client.add("other", "..");
-        same(await serve("b", { max: 5000 }), "served");
-        await assert.rejects(client.flush(), { name: "DeliveryError" });
+        same([await serve("a", {}, () => {}), await billed("a")], ["HeadcountError", []]);
+        assert.match(error.message, /"tokens", "calls", and bills nothing.* cancel/);
+        const call = await client.reserve("a", ESTIMATE, options());
+        call.add({ tokens: null }, { dimensions: { model: "large" } });
+        assert.throws(call.settle, /bills nothing/);
+        call.settle();
+
+        const cancel = (call) => (call.add({ tokens: 5, usd: 1 }), call.cancel(), call.settle());
+        same([await serve("a", {}, cancel), await serve("a", {}, (call) => call.cancel())], ["served", "served"]);
+        same(await billed("a"), []);
+        await serve("b", {}, (call) => (use(call), call.settle(), call.cancel()));
+        same([await billed("b"), warnings], [[settled(200)], []]);
+    """)
+
+
+def test_a_typescript_note_names_the_final_dimensions(script: Script) -> None:
+    script("""
+        const six = Object.fromEntries([..."abcdef"].map((name) => [name, "1"]));
+        await client.reserve("a", ESTIMATE, options({ dimensions: { ...ANN, ...six, model: "alias" } }), (call) => {
+          call.add({ tokens: 1 }, { dimensions: { model: "small", user: null } });
+          call.set({}, { dimensions: { model: "large", region: "eu" } });
+          for (const dimensions of [{ ninth: 1 }, { region: null, headcount_reserved: true }]) {
+            assert.throws(() => call.add({ tokens: 10 }, { dimensions }), RangeError);
+          }
+          assert.throws(() => call.add({ tokens: "many" }, { dimensions: { model: "lost" } }), RangeError);
+          assert.throws(() => call.add({ tokens: 10 }, { model: "lost" }), TypeError);
+          [{ tokens: 1 }, { calls: 1 }].forEach(call.add);
+        });
+        same(await billed("a"), [[0, { tokens: "2", calls: "1" }, { ...six, model: "large", region: "eu" }]]);
+    """)
+
+
+def test_typescript_names_the_limits_of_a_refusal(script: Script) -> None:
+    script("""
+        for (const outcome of ["served", "served", "LimitExceeded"]) same(await serve("a", { max: 4200 }), outcome);
+        same(error.limits, [{ total: "400", remaining: "3800", exceeded: true }]);
+        assert(error instanceof HeadcountError && !(error instanceof SpendError));
+    """)
+
+
+def test_typescript_reserves_nothing_after_an_abort_during_the_tenants_delivery(script: Script) -> None:
+    script("""
+        const controller = new AbortController(), { signal } = controller;
+        await serve("a");
+        onSpends(pass);
+        postRule = (forward) => (controller.abort(), forward());
+        same([await serve("a", { signal }), await billed("a")], ["AbortError", [settled(200)]]);
+        same([await serve("a"), spends], ["served", 1]);
     """)
 
 
@@ -158,9 +195,9 @@ def test_typescript_cancels_doubts_and_fails_open_only_in_an_outage(script: Scri
         onSpends(lost, pass);
         same([await serve("a"), await billed("a")], ["served", [settled(200)]]);
         onSpends(problem(503), pass);
-        same([await serve("b", { max: 1 }), await billed("b")], ["LimitExceeded", [CANCELLED]]);
+        same([await serve("b", { max: 1 }), await billed("b")], ["LimitExceeded", [ZEROS]]);
         onSpends(problem(503, { "Retry-After": "6" }));
-        same([await serve("c", { deadlineMs: undefined }), await billed("c")], ["SpendError", [CANCELLED]]);
+        same([await serve("c", { deadlineMs: undefined }), await billed("c")], ["SpendError", [ZEROS]]);
         same([error.mayCount, error.cause.name, /5000 ms/.test(error.message)], [false, "DeadlineError", true]);
 
         start();
@@ -172,11 +209,8 @@ def test_typescript_cancels_doubts_and_fails_open_only_in_an_outage(script: Scri
         start({ retryForMs: 0 });
         onSpends(pass);
         same([await serve("f", { failOpen, limits: [daily("tokns", 1)] }), await billed("f")], ["SpendError", []]);
-        await serve("g");
-        onSpends(pass, problem(503));
-        same([await serve("g", { failOpen, max: 4000 }), spends], ["LimitExceeded", 2]);
         onSpends(() => new Response("a proxy", { status: 403 }));
-        same([await serve("h", { failOpen }), await billed("h")], ["SpendError", [CANCELLED]]);
+        same([await serve("h", { failOpen }), await billed("h")], ["SpendError", [ZEROS]]);
         // The second call makes no attempt during the pause.
         onSpends(problem(429, { "Retry-After": "10" }));
         for (let n = 0; n < 2; n++) same(await serve("i", { failOpen }), "SpendError");
@@ -225,7 +259,7 @@ def test_typescript_fails_open_only_after_a_followed_410(script: Script, service
         onSpends(pass, outage);
         same([await serve("a", { limits, failOpen }), await billed("a")], ["served", [settled(200)]]);
         onSpends(problem(429), pass, outage);
-        same([await serve("b", { limits, failOpen }), await billed("b")], ["SpendError", [CANCELLED]]);
+        same([await serve("b", { limits, failOpen }), await billed("b")], ["SpendError", [ZEROS]]);
         onSpends(pass);
         limits.push({ meter: "tokens", max: 5000 });
         same([await serve("c", { limits, failOpen }), await billed("c")], ["SpendError", []]);

@@ -1,4 +1,4 @@
-"""URLs that fall silent, and settlements that cannot be delivered, in the Python and TypeScript clients.
+"""URLs that fall silent, in the Python and TypeScript clients.
 
 Invariant: a client's timeout outlasts the test, so a request that stays at a silent URL fails the test as a hang.
 """
@@ -13,7 +13,7 @@ from typing import Any
 
 import httpx
 import pytest
-from harness import WAIT_MAX_S, Driver, Proxy, Service, answer, problem, until
+from harness import WAIT_MAX_S, Driver, Proxy, Service, until
 from test_reserve_python import UNAVAILABLE, passing, stored
 
 Fault = Callable[[Callable[[], httpx.Response]], httpx.Response | None]
@@ -51,7 +51,7 @@ def miss_deadline(client: Driver) -> None:
     assert client("spend", spend, SHORT_S)["status"] is None
 
 
-def on_posts(proxy: Proxy, fault: Fault) -> None:
+def on_posts(proxy: Proxy, fault: Fault, *also_passing: str) -> None:
     """Let spends pass. A fault runs in the thread that has just recorded its request."""
     paths = threading.local()
 
@@ -61,7 +61,8 @@ def on_posts(proxy: Proxy, fault: Fault) -> None:
             super().append(request)
 
     proxy.seen = Seen()
-    proxy.faults = [lambda forward: forward() if paths.current == "/spend" else fault(forward)] * MANY
+    passing_paths = ("/spend", "/reserve", *also_passing)
+    proxy.faults = [lambda forward: forward() if paths.current in passing_paths else fault(forward)] * MANY
 
 
 def test_a_post_follows_the_spends_past_silent_urls(
@@ -75,7 +76,7 @@ def test_a_post_follows_the_spends_past_silent_urls(
         for _ in range(2):
             miss_deadline(client)
         assert client("flush") is None
-        assert stored(service, "a") == [(2, {"n": "1"}, {})]
+        assert stored(service, "a") == [(0, {"n": "1"}, {})]
 
 
 @pytest.mark.parametrize(
@@ -107,7 +108,7 @@ def test_a_slow_url_is_not_left_for_a_silent_one(client: Driver, proxy: Proxy, s
     assert "/items" not in [it.path for it in proxy.seen]
 
 
-def test_a_refused_call_posts_its_settlements_where_they_are_answered(
+def test_a_call_posts_its_settlements_where_they_are_answered(
     client: Driver, storage: dict[str, str], proxy: Proxy, second: Proxy, silent: Fault
 ) -> None:
     client.open(proxy, second, max_age=0, **storage)
@@ -115,7 +116,7 @@ def test_a_refused_call_posts_its_settlements_where_they_are_answered(
     assert [reserve(client) for _ in range(3)] == ["served"] * 3
 
 
-def test_a_refused_call_does_not_wait_for_a_post_that_hangs_at_the_only_url(
+def test_a_call_does_not_wait_for_a_post_that_hangs_at_the_only_url(
     client: Driver, storage: dict[str, str], proxy: Proxy, silent: Fault
 ) -> None:
     client.open(proxy, max_age=0, **storage)
@@ -123,9 +124,6 @@ def test_a_refused_call_does_not_wait_for_a_post_that_hangs_at_the_only_url(
     assert reserve(client) == "served"
     until(lambda: len(proxy.seen) == 2)
     assert [reserve(client) for _ in range(2)] == ["served"] * 2
-    assert reserve(client, estimate=10) == "served"
-    proxy.faults = [passing, answer(413)]
-    assert reserve(client) == "served"
 
 
 def test_a_call_is_undecided_if_no_url_takes_the_settlement(
@@ -137,96 +135,6 @@ def test_a_call_is_undecided_if_no_url_takes_the_settlement(
     assert [reserve(client), reserve(client, deadline=1.5)] == ["served", "SpendError"]
     proxy.faults = second.faults = []
     assert reserve(client) == "served"
-
-
-def test_only_a_settlement_that_may_make_room_leaves_a_call_undecided(client: Driver, proxy: Proxy) -> None:
-    client.open(proxy, retry_for=0)
-    on_posts(proxy, problem(403, "forbidden"))
-    ann, bob = {"user": "ann"}, {"user": "bob"}
-    calls, users = {**LIMIT, "max": 1, "measure": "count"}, {**LIMIT, "max": 1, "measure": "distinct", "of": "user"}
-    open_calls = {**calls, "where": {"headcount_reserved": "true"}}
-    cases = [
-        # What the first call uses of 60, the second call, and its outcome.
-        (1, {"estimate": 99}, "SpendError"),
-        (1, {"estimate": 100}, "LimitExceeded"),
-        (70, {}, "LimitExceeded"),
-        (1, {"limits": [LIMIT, calls]}, "LimitExceeded"),
-        (1, {"limits": [open_calls]}, "SpendError"),
-        (1, {"limits": [users], "dimensions": bob}, "LimitExceeded"),
-        (0, {"limits": [users], "dimensions": bob}, "SpendError"),
-        (1, {"limits": [{**LIMIT, "where": ann}], "dimensions": ann}, "SpendError"),
-        (1, {"limits": [{**LIMIT, "max": 59, "where": bob}], "dimensions": bob}, "LimitExceeded"),
-    ]
-    for n, (used, call, outcome) in enumerate(cases):
-        assert reserve(client, f"t{n}", used=used, dimensions=ann) == "served"
-        assert reserve(client, f"t{n}", **call) == outcome, (used, call)
-    proxy.seen.clear()
-    assert (reserve(client, "without-settlements", 101), len(proxy.seen)) == ("LimitExceeded", 1)
-
-
-def test_a_settlement_that_was_given_up_refuses_no_call(client: Driver, service: Service, proxy: Proxy) -> None:
-    client.open(proxy, retry_for=0)
-    on_posts(proxy, problem(403, "forbidden"))
-    assert [reserve(client), reserve(client, "erased")] == ["served"] * 2
-    assert len(client("flush")["undelivered"]) == 2
-    assert reserve(client) == "SpendError"
-    proxy.faults = []
-    assert reserve(client) == "served"
-    client("erase", "erased")
-    client("reopen", "erased")
-    assert (reserve(client, "erased", 101), stored(service, "erased")) == ("LimitExceeded", [])
-
-
-def test_python_forgets_a_settlement_that_was_given_up(
-    python: Callable[[str], object], service: Service, proxy: Proxy
-) -> None:
-    proxy.faults = [passing, problem(403, "forbidden")]
-    python("""
-        import contextlib, time
-        from headcount import _settlements
-        with client.reserve("a", {"n": 60}, limits=[Limit("n", 100)]) as call:
-            call.set({"n": 1})
-        with contextlib.suppress(DeliveryError):
-            client.flush()
-        operator = Client(url)
-        operator.erase("a")
-        operator.reopen("a")
-        _settlements.monotonic = lambda: time.monotonic() + 10
-        with contextlib.suppress(LimitExceeded), client.reserve("a", {"n": 101}, limits=[Limit("n", 100)]):
-            raise AssertionError("served")
-    """)
-    assert stored(service, "a") == []
-
-
-def test_typescript_forgets_a_settlement_that_was_given_up(
-    node: Callable[[str], object], service: Service, proxy: Proxy
-) -> None:
-    proxy.faults = [passing, problem(403, "forbidden")]
-    node(f"""
-        const options = {{ limits: [{{ meter: "n", max: 100 }}] }}, operator = new Client("{proxy.url}");
-        await client.reserve("a", {{ n: 60 }}, options, (call) => call.set({{ n: 1 }}));
-        await assert.rejects(client.flush());
-        await operator.erase("a");
-        await operator.reopen("a");
-        const now = performance.now.bind(performance);
-        Object.defineProperty(performance, "now", {{ value: () => now() + 10_000 }});
-        await assert.rejects(client.reserve("a", {{ n: 101 }}, options), {{ name: "LimitExceeded" }});
-    """)
-    assert stored(service, "a") == []
-
-
-def test_fail_open_serves_a_refused_call_that_could_fit(
-    client: Driver, service: Service, proxy: Proxy, tmp_path: Path
-) -> None:
-    client.open(proxy, retry_for=0, spool=str(tmp_path))
-    on_posts(proxy, UNAVAILABLE)
-    outcomes = [reserve(client, estimate=it, fail_open=True) for it in (60, 100, 60)]
-    assert outcomes == ["served", "LimitExceeded", "served"]
-    proxy.faults = []
-    until(lambda: client("flush") is None)
-    assert stored(service, "a") == [(2, {"n": "1"}, {})] * 2
-    on_posts(proxy, problem(403, "forbidden"))
-    assert [reserve(client, fail_open=True) for _ in range(2)] == ["served", "SpendError"]
 
 
 def test_a_post_does_not_return_to_a_url_that_it_has_abandoned(
@@ -252,17 +160,6 @@ def test_python_abandons_each_handshake_once(python: Callable[[str], object]) ->
             Client([url, url + "/other"], timeout=15, retry_for=0).count("a")
         assert timeouts == [1, 15, 15], timeouts
     """)
-
-
-def test_a_settlement_that_another_client_of_the_spool_delivers_is_not_pending(
-    client: Driver, launch: Callable[[str], Driver], proxy: Proxy, tmp_path: Path
-) -> None:
-    other = launch("python")
-    for it in client, other:
-        it.open(proxy, spool=str(tmp_path))
-    assert [reserve(client), other("flush"), client("flush")] == ["served", None, None]
-    proxy.seen.clear()
-    assert (reserve(client, estimate=100), len(proxy.seen)) == ("LimitExceeded", 1)
 
 
 @pytest.mark.parametrize("phase", ["connect", "handshake", "write"])

@@ -185,12 +185,24 @@ def test_errors_name_their_cause(client, proxy):
     assert "a proxy hides the path" in client("spend", spend(1, 1))["message"]
 
 
-def test_a_spend_neither_flushes_nor_is_queued(client, service, proxy):
-    client("add_reading", {"tenant": "a", "id": "queued", "values": {"tokens": 100}, "time": None})
-    assert outcome(client("spend", spend(1, 10))) == ("admitted", False)
+def test_a_spend_is_not_queued(client, service, proxy):
     proxy.faults = [problem(403, "forbidden")]
-    assert outcome(client("spend", spend(2, -5))) == (403, False)
-    assert (client("flush"), total(service)) == (None, "110")
+    assert outcome(client("spend", spend(1, 5))) == (403, False)
+    assert (client("flush"), total(service)) == (None, "0")
+
+
+@pytest.mark.parametrize("client", ["python", "asyncio", "typescript"], indirect=True)
+def test_all_limits_of_a_plan_can_be_sent(client):
+    def states(id, limits):
+        result = client("spend", {**spend(id, 5), "dimensions": {"model": "small"}, "limits": limits})
+        assert result["admitted"]
+        return result["limits"]
+
+    small, large = ({"meter": "tokens", "max": 10, "where": {"model": it}} for it in ("small", "large"))
+    assert states(1, []) == []
+    applied = {"total": "10", "remaining": "0", "exceeded": False}
+    skipped = {"total": "0", "remaining": "1", "exceeded": False, "skipped": True}
+    assert states(2, [small] * 15 + [{**large, "max": 1}]) == [applied] * 15 + [skipped]
 
 
 def test_python_threads_fill_a_limit_exactly_and_errors_can_be_pickled(python, service):

@@ -4,6 +4,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { catchUp } from "./catch-up.js";
 import { Deadline } from "./deadline.js";
 import { deliver, failuresOf } from "./delivery.js";
 import { DeliveryError, HeadcountError, InexactError, RequestError } from "./errors.js";
@@ -168,8 +169,8 @@ export class Client {
   }
 
   /**
-   * Stores a reading only if it fits its limits. The spend is sent at once, without a flush. A refusal is a result, so
-   * check `admitted`. If the result or error has `mayCount`, cancel the spend by posting zeros at revision 1.
+   * Stores a reading only if it fits its limits. The tenant's queued readings are delivered first. A refusal is a
+   * result, so check `admitted`. If the result or error has `mayCount`, cancel the spend with zeros at revision 1.
    *
    * @throws {SpendError} if there is no decision.
    * @throws {TypeError | RangeError} for a malformed value, dimension or limit.
@@ -179,19 +180,23 @@ export class Client {
     if (options) checkSpelling(options, ["deadlineMs"]);
     const { tenant, id, time = new Date() } = given;
     const reading = { tenant: text(tenant), id: text(id), time: instant(time), ...amountsOf(given) };
-    return new Spend(this.#transport, reading, limits).send(new Deadline(options?.deadlineMs));
+    const spend = new Spend(this.#transport, reading, limits);
+    const deadline = new Deadline(options?.deadlineMs);
+    await catchUp(this.#transport, this.#sender, reading, deadline);
+    return spend.send(deadline);
   }
 
   /**
-   * Reserves an estimate if it fits its limits, and runs `work`. However `work` ends, the amounts that it has noted
-   * replace the estimate. For a stream, note the prompt as soon as the provider begins to answer, or a disconnect
-   * leaves the prompt unbilled.
+   * Delivers the tenant's queued readings, reserves an estimate if it fits its limits, and runs `work`. However `work`
+   * ends, the amounts that it has noted replace the estimate. For a stream, note the prompt as soon as the provider
+   * begins to answer, or a disconnect leaves the prompt unbilled. A meter with an estimate of 0 needs no note.
    *
    * @returns what `work` returns.
-   * @throws {HeadcountError} if `work` returns without a note for a reserved meter, which then keeps its estimate.
+   * @throws {HeadcountError} if `work` returns without a note or `cancel`, which bills nothing. Also if it has noted
+   * only some of the reserved meters; the others then bill their estimate.
    * @throws {LimitExceeded} if the estimate does not fit.
-   * @throws {SpendError} if there is no decision. The client cancels the spend.
-   * @throws {TypeError | RangeError} for an estimate that is not above 0, or a malformed option.
+   * @throws {SpendError} if there is no decision. The client cancels the estimate.
+   * @throws {TypeError | RangeError} for an estimate that is negative or only zeros, or a malformed option.
    */
   reserve<T>(
     tenant: string,
@@ -199,7 +204,7 @@ export class Client {
     options: ReserveOptions,
     work: (call: Reservation) => T | PromiseLike<T>,
   ): Promise<T>;
-  /** Returns the open reservation, for a stream that outlives its handler. Call `settle` on every way out. */
+  /** Returns the open reservation, for a stream that outlives its handler. Every way out must settle or cancel it. */
   reserve(tenant: string, estimate: NewReading["values"], options: ReserveOptions): Promise<Reservation>;
   async reserve(
     tenant: string,
@@ -208,8 +213,12 @@ export class Client {
     work?: (call: Reservation) => unknown,
   ): Promise<unknown> {
     this.#checkOpen();
-    if (text(tenant).length > ITEM_CHARS_MAX) throw new RangeError("a tenant has at most 256 characters");
-    return this.#reservations.reserve(text(tenant), estimate, options, work);
+    if (typeof options !== "object") throw new TypeError("reserve needs { limits } as its third argument");
+    const item = { tenant: text(tenant), id: text(options.id ?? crypto.randomUUID()) };
+    if (item.tenant.length + item.id.length > ITEM_CHARS_MAX) {
+      throw new RangeError("a tenant has at most 256 characters, and an id 512");
+    }
+    return this.#reservations.reserve(item, estimate, options, work);
   }
 
   /**
@@ -259,7 +268,6 @@ export class Client {
     await this.#sender.drainAll();
     const { erased, token } = await this.#change("DELETE", target, "erased");
     if (!erased || !token) throw new RequestError("the response is not from Headcount", { status: 200, foreign: true });
-    this.#transport.settlements.discard(text(tenant));
     await this.#sender.discard(text(tenant));
   }
 
@@ -273,7 +281,6 @@ export class Client {
     await this.#sender.drainAll();
     const isClear = await this.#discardIfErased(text(tenant));
     const { reopened = false } = await this.#change("POST", target, "reopened", PURGE_TIMEOUT_MS);
-    if (reopened) this.#transport.settlements.discard(text(tenant));
     if (reopened && !isClear) await this.#sender.discard(text(tenant));
     return reopened;
   }

@@ -22,11 +22,12 @@ export interface Listed {
 export class Conflicts {
   /** The JSON of this client's corrections that cannot have reached the service. A spool returns other objects. */
   readonly #unsent = new Set<string>();
-  #listed: Conflict[] = [];
+  /** By the reading's JSON, because a spend and the sender may both post it. */
+  readonly #listed = new Map<string, Conflict>();
   #count = 0;
   readonly #log = new Throttle();
 
-  /** Takes a reading of the application. Settlements do not come here, because a later correction may outrank them. */
+  /** Takes a reading that is being added. */
   expect(reading: Reading): void {
     if (reading.revision === "0") return;
     this.#unsent.add(JSON.stringify(reading));
@@ -46,21 +47,24 @@ export class Conflicts {
     const conflicts = listed.flatMap(({ index, code }) => {
       const reading = batch[index];
       if (!reading || !isReading(reading) || !CODES.includes(code)) return [];
-      return code === "conflicting" || this.#unsent.has(JSON.stringify(reading)) ? [{ reading, code } as Conflict] : [];
+      const json = JSON.stringify(reading);
+      const isNews = !this.#listed.has(json) && (code === "conflicting" || this.#unsent.has(json));
+      return isNews ? [{ reading, code } as Conflict] : [];
     });
     this.markSent(batch);
     if (conflicts.length === 0) return;
     this.#log.warn(new ConflictError(conflicts).message);
     if (isInherited) return;
     this.#count += conflicts.length;
-    this.#listed = this.#listed.concat(conflicts).slice(0, LISTED_MAX);
+    const room = LISTED_MAX - this.#listed.size;
+    for (const it of conflicts.slice(0, room)) this.#listed.set(JSON.stringify(it.reading), it);
   }
 
   /** Returns the conflicts since the last call, if there are any. */
   take(): ConflictError | undefined {
     if (this.#count === 0) return undefined;
-    const error = new ConflictError(this.#listed, this.#count);
-    this.#listed = [];
+    const error = new ConflictError([...this.#listed.values()], this.#count);
+    this.#listed.clear();
     this.#count = 0;
     return error;
   }

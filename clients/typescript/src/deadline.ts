@@ -1,4 +1,4 @@
-// The time that a read has left.
+// The time that a read or a spend has left.
 //
 // Invariant: a deadline ends only its caller's waiting. It never makes the client give up an item.
 
@@ -8,12 +8,12 @@ import { DeadlineError } from "./errors.js";
 export const TIMER_MAX_MS = 2 ** 31 - 1;
 
 export class Deadline {
-  readonly #ms: number;
+  readonly ms: number;
   readonly #end: number;
 
   constructor(ms = Infinity) {
     if (typeof ms !== "number" || Number.isNaN(ms)) throw new RangeError("deadlineMs must be a number");
-    this.#ms = ms;
+    this.ms = ms;
     this.#end = ms > TIMER_MAX_MS ? Infinity : performance.now() + ms;
   }
 
@@ -47,6 +47,6 @@ export class Deadline {
 
   error(cause?: Error): DeadlineError {
     const why = cause ? `: ${cause.message}` : "";
-    return new DeadlineError(`no answer within the deadline of ${String(this.#ms)} ms${why}`, { cause });
+    return new DeadlineError(`no answer within the deadline of ${String(this.ms)} ms${why}`, { cause });
   }
 }

@@ -36,7 +36,7 @@ interface Mode {
   /** The caller retries, so the first error that is no verdict on items ends the delivery. */
   once?: boolean;
   sieve?: Sieve;
-  /** That of a refused call, which waits for these items. */
+  /** That of a spend, which waits for these items. */
   deadline?: Deadline;
   /** Whether the items are another client's. */
   isInherited?: boolean;
@@ -117,7 +117,10 @@ export async function deliver(transport: Transport, items: Item[], size: number,
         }
         const half = new Set([...new Set(batch.map((item) => item.tenant))].filter((_, index) => index % 2));
         if (isForbidden && half.size > 0) groups.push(...partition(batch, (item) => half.has(item.tenant)));
-        else refused.push(batch.map((item) => ({ item, error })));
+        else {
+          refused.push(batch.map((item) => ({ item, error })));
+          transport.undelivered.remove(batch);
+        }
       }
       done += batch.length;
     }
@@ -151,16 +154,18 @@ function quote(text: string): string {
   return /[^ -~]|["\\]/.test(text) ? JSON.stringify(text) : `"${text}"`;
 }
 
-/** Returns the invalid items. The others are durable. */
-async function post(transport: Transport, batch: Item[], mode: Mode): Promise<Failure[]> {
+/** Posts a batch of one kind, and returns the invalid items. The others are durable. */
+export async function post(transport: Transport, batch: Item[], mode: Mode): Promise<Failure[]> {
   const { voidAt, once, deadline, isInherited = false } = mode;
-  const body = batch.map(line).join("\n");
+  const lines = batch.map(line);
+  const body = lines.join("\n");
   if (body.length > BODY_CHARS_MAX) throw new RequestError("the body is too large", { status: 413 });
   const [first] = batch;
   const path = voidAt ?? (first?.time === undefined ? "/items" : isReading(first) ? "/readings" : "/events");
   const held = transport.session.held();
   const doubt = { requests: 0, rejections: 0 };
-  const extras = { body, held, once, deadline, doubt, isUrgent: deadline !== undefined, hasHalves: batch.length > 1 };
+  const isUrgent = deadline !== undefined;
+  const extras = { body, held, once, deadline, doubt, isUrgent, hasHalves: !isUrgent && batch.length > 1 };
   let receipt: Receipt;
   try {
     receipt = await transport.request("POST", `${path}?partial=true`, "accepted", extras);
@@ -182,7 +187,7 @@ async function post(transport: Transport, batch: Item[], mode: Mode): Promise<Fa
     const message = "the response does not account for every item; check the URL";
     throw new ShortReceipt(message, { status: 200, foreign: true });
   }
-  transport.settlements.acknowledge(batch);
+  transport.undelivered.remove(batch, lines);
   transport.conflicts.record(batch, conflicts, isInherited);
   return invalid;
 }

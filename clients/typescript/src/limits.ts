@@ -11,7 +11,7 @@ import type { Amount, DailyOptions, Limit, MonthlyOptions } from "./types.js";
 const DAILY_FIELDS = ["tz", "measure", "of", "where"];
 const LIMIT_FIELDS = ["meter", "max", "from", "to", ...DAILY_FIELDS];
 /** A Unix time, or a time with an offset. `Date.parse` would read other times in this machine's zone. */
-export const INSTANT = /^\d[\d.e+]*$|:[\d.]+(?:Z|[+-]\d\d:?\d\d)$/i;
+const INSTANT = /^\d[\d.e+]*$|:[\d.]+(?:Z|[+-]\d\d:?\d\d)$/i;
 
 type Rule = { kind: "monthly"; day: number } | { kind: "daily" } | { kind: "balance" };
 
@@ -20,7 +20,7 @@ interface RuledLimit extends Limit {
 }
 
 /** A limit as it is sent. */
-export interface EncodedLimit extends Pick<Limit, "meter" | "tz" | "measure" | "of"> {
+interface EncodedLimit extends Pick<Limit, "meter" | "tz" | "measure" | "of"> {
   max: string;
   from?: string;
   to?: string;
@@ -30,7 +30,7 @@ export interface EncodedLimit extends Pick<Limit, "meter" | "tz" | "measure" | "
 /** Returns a limit as it is sent, given the service's horizon. */
 export type LimitEncoder = (horizon: string | undefined) => EncodedLimit;
 
-/** A limit on the month that contains the spend's time. To cap prepaid credits, use a second meter: see `balance`. */
+/** A limit on the month that contains the spend's time. */
 export function monthly(meter: string, max: Amount, options: MonthlyOptions = {}): Limit {
   checkFields("a monthly limit", options, [...DAILY_FIELDS, "day"]);
   const { day = 1, ...rest } = options;
@@ -38,7 +38,7 @@ export function monthly(meter: string, max: Amount, options: MonthlyOptions = {}
   return withRule({ meter, max, ...rest }, { kind: "monthly", day });
 }
 
-/** A limit on the day that contains the spend's time. To cap prepaid credits, use a second meter: see `balance`. */
+/** A limit on the day that contains the spend's time. */
 export function daily(meter: string, max: Amount, options: DailyOptions = {}): Limit {
   checkFields("a daily limit", options, DAILY_FIELDS);
   return withRule({ meter, max, ...options }, { kind: "daily" });
@@ -47,8 +47,8 @@ export function daily(meter: string, max: Amount, options: DailyOptions = {}): L
 /**
  * A prepaid balance: a maximum of 0 from the service's horizon on. Post purchases as negative amounts.
  *
- * A purchase would lift a `daily` or `monthly` cap on this meter. Put the cap on a second meter that purchases leave
- * out, and give both meters the same amount in each spend, estimate and note.
+ * Beside a balance, a `daily` or `monthly` cap on the same meter counts only positive amounts, so a purchase does not
+ * lift the cap.
  */
 export function balance(meter: string, options: Pick<Limit, "where"> = {}): Limit {
   checkFields("a balance", options, ["where"]);

@@ -111,6 +111,7 @@ export class Queue extends Sender {
 
   #push(item: Item): Promise<unknown> | undefined {
     this.protect(item);
+    this.transport.undelivered.add(item);
     return this.schedule(this.#items.push(item));
   }
 
@@ -120,6 +121,7 @@ export class Queue extends Sender {
     await this.drain(deadline).catch(() => undefined);
     if (!this.#waiting.has(item)) return;
     this.#withdraw(item);
+    this.transport.undelivered.remove([item]);
     throw this.#full(item, this.#lastError?.message ?? "the service does not respond");
   }
 

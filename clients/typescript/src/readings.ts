@@ -5,7 +5,7 @@
 import type { Amount, Dimension, Item, NewReading, Reading } from "./types.js";
 
 export const VALUES_MAX = 16;
-export const DIMENSIONS_MAX = 8;
+const DIMENSIONS_MAX = 8;
 const NAME_BYTES_MAX = 64;
 const DIMENSION_BYTES_MAX = 512;
 /** The most digits of a value before its point. */

@@ -10,9 +10,8 @@ import { DeliveryError, KeptError, RequestError, SpoolError, type Failure } from
 import { Leftovers } from "./leftovers.js";
 import { log, Throttle } from "./log.js";
 import { KEPT_LISTED_MAX, Rounds, type Outcome } from "./rounds.js";
-import type { Settlement } from "./settlements.js";
 import type { Transport } from "./transport.js";
-import type { ClientOptions, Item } from "./types.js";
+import type { ClientOptions, Item, Reading } from "./types.js";
 
 /** Settlements cannot wait for space, so this many may stay in memory beyond a full queue or spool. */
 export const OVERFLOW_SETTLEMENTS_MAX = 100_000;
@@ -71,9 +70,7 @@ export abstract class Sender extends Rounds {
   }
 
   /** Takes a settlement without waiting or throwing, even if the client is full. */
-  queueSettlement(settlement: Settlement): void {
-    const item = settlement.used;
-    this.transport.settlements.add(settlement);
+  queueSettlement(item: Reading): void {
     if (this.storeSettlement(item)) return;
     try {
       this.#defaultSpool.store([item], [], { isDurable: false });
@@ -91,6 +88,7 @@ export abstract class Sender extends Rounds {
 
   /** Forgets the kept items of a tenant that is erased. */
   async discard(tenant: string): Promise<void> {
+    this.transport.undelivered.discard(tenant);
     this.#refused = this.#refused.filter(({ item }) => item.tenant !== tenant);
     this.plan(Infinity);
     await this.discardOwn(tenant);
@@ -175,7 +173,6 @@ export abstract class Sender extends Rounds {
 
   /** Hands items to the next flush. */
   protected giveUp(failures: readonly Failure[], listedMax = Infinity): void {
-    this.transport.settlements.giveUp(failures.map(({ item }) => item));
     const isListed = this.failures.length < listedMax;
     for (const failure of isListed ? failures : []) {
       this.failures.push(failure);

@@ -1,16 +1,18 @@
 // The rounds of a client with a spool of its own.
 //
-// Invariant: an item is in the spool when `add` returns. Only a settlement that does not fit there waits in memory.
+// Invariant: an item is in the spool when `add` returns. Only a settlement that does not fit is in memory alone.
 
 import { deliver, Sieve } from "./delivery.js";
 import { Throttle } from "./log.js";
 import { Pass, REFUSED_RETRY_MS } from "./pass.js";
 import type { Outcome } from "./rounds.js";
 import { OVERFLOW_SETTLEMENTS_MAX, Sender } from "./sender.js";
-import type { Settlement } from "./settlements.js";
 import { BYTES_MAX_DEFAULT, CLAIM_MS, Spool } from "./spool.js";
 import type { Transport } from "./transport.js";
 import type { ClientOptions, Item } from "./types.js";
+
+/** The most readings of the spool of which spends know. This bounds memory in an outage. */
+const INDEXED_READINGS_MAX = 100_000;
 
 export class SpoolSender extends Sender {
   readonly #spool: Spool;
@@ -35,7 +37,7 @@ export class SpoolSender extends Sender {
 
   add(item: Item): Promise<unknown> | undefined {
     this.#spool.add(item);
-    return this.schedule(++this.#added);
+    return this.#noteAdded(item);
   }
 
   mayKeepItems(): boolean {
@@ -56,7 +58,7 @@ export class SpoolSender extends Sender {
       this.#overflow.add(item);
       this.protect(item);
     }
-    void this.schedule(++this.#added);
+    void this.#noteAdded(item);
     return true;
   }
 
@@ -86,10 +88,10 @@ export class SpoolSender extends Sender {
       },
     });
     let left: Outcome;
-    const settlements = this.transport.settlements.all();
+    const { serial } = this.transport.undelivered;
     try {
       if (this.#overflow.size > 0) await this.#sendOverflow();
-      const due = await this.#send(pass, settlements, isAwaited);
+      const due = await this.#send(pass, serial, isAwaited);
       left = { note: pass.noteOnRefused(), due };
       this.leftovers.lookNowAndThen();
     } catch (cause) {
@@ -98,6 +100,11 @@ export class SpoolSender extends Sender {
     const isLast = this.isClosed || this.isExiting;
     const due = isLast && !this.ending.isDying ? Infinity : left.due;
     return { ...left, due, kept: [...pass.kept.values()], refused: [...pass.refused.keys()] };
+  }
+
+  #noteAdded(item: Item): Promise<unknown> | undefined {
+    this.transport.undelivered.add(item, INDEXED_READINGS_MAX);
+    return this.schedule(++this.#added);
   }
 
   /** Throws if settlements stay for a retry. The sieve keeps a firewall's refusal from blocking the spool. */
@@ -113,7 +120,7 @@ export class SpoolSender extends Sender {
   }
 
   /** Returns when the next round is due. */
-  async #send(pass: Pass, settlements: Settlement[], isAwaited: boolean): Promise<number> {
+  async #send(pass: Pass, serial: number, isAwaited: boolean): Promise<number> {
     // The client that a restart replaces may have named a file a moment ago.
     const claimMs = isAwaited || this.isExiting || this.#isRecovering ? 0 : CLAIM_MS;
     this.#isRecovering = false;
@@ -122,11 +129,8 @@ export class SpoolSender extends Sender {
     if (withRefused) this.#refusedDue = performance.now() + REFUSED_RETRY_MS;
     const hasLeftFiles = pass.hasLeftFiles();
     const due = hasLeftFiles ? performance.now() + CLAIM_MS : Infinity;
-    const hasRefused = this.#spool.hasRefused();
-    if (!hasLeftFiles && (withRefused || !hasRefused)) {
-      // Another client of the spool may have got the receipts.
-      this.transport.settlements.remove(settlements.filter(({ used }) => !pass.refused.has(used.tenant)));
-    }
-    return hasRefused ? Math.min(due, this.#refusedDue) : due;
+    // Another client of the spool may have got the receipts.
+    if (!hasLeftFiles) this.transport.undelivered.removeUpTo(serial);
+    return this.#spool.hasRefused() ? Math.min(due, this.#refusedDue) : due;
   }
 }

@@ -11,52 +11,60 @@ const DECIMALS = 60;
 const ZERO_MAX = unitsOf("0.5e-12");
 
 export class Tally {
-  /** The estimate of each meter that has no note. */
-  readonly #unnoted: Map<string, string>;
-  #sums: Map<string, bigint>;
+  readonly #estimate: ReadonlyMap<string, bigint>;
+  #noted = new Map<string, bigint>();
 
-  /** Begins with 0 in each meter of the estimate. */
   constructor(estimate: Reading["values"]) {
-    for (const [meter, amount] of Object.entries(estimate)) {
-      if (unitsOf(amount) <= ZERO_MAX) {
-        throw new RangeError(`the estimate of "${meter}" must be above 0 at 12 decimals, or it would pass any limit`);
-      }
+    this.#estimate = new Map(Object.entries(estimate).map(([meter, amount]) => [meter, unitsOf(amount)]));
+    if (this.unnoted.length === 0 || [...this.#estimate.values()].some((units) => units < 0n)) {
+      throw new RangeError("an estimate needs an amount above 0 at 12 decimals, and no negative one");
     }
-    this.#unnoted = new Map(Object.entries(estimate));
-    this.#sums = new Map(Object.keys(estimate).map((meter) => [meter, 0n]));
   }
 
   note(mode: "add" | "set", values: NewReading["values"]): void {
-    const notes = valuesOf(values);
-    const sums = new Map(this.#sums);
-    for (const [meter, amount] of notes) {
-      const sum = unitsOf(amount) + (mode === "add" ? (sums.get(meter) ?? 0n) : 0n);
+    const noted = new Map(this.#noted);
+    for (const [meter, amount] of valuesOf(values)) {
+      const sum = unitsOf(amount) + (mode === "add" ? (noted.get(meter) ?? 0n) : 0n);
       value(meter, textOf(sum));
-      sums.set(meter, sum);
+      noted.set(meter, sum);
     }
-    if (sums.size > VALUES_MAX) throw new RangeError(`a reservation has at most ${String(VALUES_MAX)} meters`);
-    this.#sums = sums;
-    for (const [meter] of notes) this.#unnoted.delete(meter);
+    if (new Map([...this.#estimate, ...noted]).size > VALUES_MAX) {
+      throw new RangeError(`a reservation has at most ${String(VALUES_MAX)} meters`);
+    }
+    this.#noted = noted;
   }
 
-  /** Notes the estimate for each meter that has no note. Returns those meters. */
-  keepEstimates(): string[] {
-    const meters = [...this.#unnoted.keys()];
-    this.note("set", Object.fromEntries(this.#unnoted));
-    return meters;
+  clear(): void {
+    this.#noted.clear();
+  }
+
+  /** Notes the estimate for each meter that needs a note and has none. */
+  keepEstimates(): void {
+    for (const meter of this.unnoted) this.#noted.set(meter, this.#estimate.get(meter) ?? 0n);
+  }
+
+  /** The meters with an estimate above 0, and without a note. */
+  get unnoted(): string[] {
+    return [...this.#estimate].flatMap(([meter, units]) => (units > ZERO_MAX && !this.#noted.has(meter) ? meter : []));
+  }
+
+  get hasNote(): boolean {
+    return this.#noted.size > 0;
   }
 
   get isZero(): boolean {
-    return [...this.#sums.values()].every((sum) => sum >= -ZERO_MAX && sum <= ZERO_MAX);
+    return [...this.#noted.values()].every((sum) => sum >= -ZERO_MAX && sum <= ZERO_MAX);
   }
 
+  /** A reserved meter without a note is 0. */
   get values(): Reading["values"] {
-    return Object.fromEntries([...this.#sums].map(([meter, sum]) => [meter, textOf(sum)]));
+    const meters = [...this.#estimate.keys(), ...this.#noted.keys()];
+    return Object.fromEntries(meters.map((meter) => [meter, textOf(this.#noted.get(meter) ?? 0n)]));
   }
 }
 
 /** Converts a checked amount to units of 10^-DECIMALS. */
-export function unitsOf(amount: string): bigint {
+function unitsOf(amount: string): bigint {
   const [, whole = "", fraction = "", exponent = "0"] = NUMBER.exec(amount) ?? [];
   const digits = whole + fraction;
   // The exponent of a zero is unbounded.

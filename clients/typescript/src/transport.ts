@@ -10,9 +10,9 @@ import { parseEndpoint, USAGE, type Endpoint } from "./endpoints.js";
 import { EXPIRED, ExpiredError, RequestError } from "./errors.js";
 import { Throttle } from "./log.js";
 import { Session } from "./session.js";
-import { Settlements } from "./settlements.js";
 import { Abandoned, PATIENCE_MS, watchSilence, type Health, type Patience } from "./silence.js";
 import type { ClientOptions } from "./types.js";
+import { UndeliveredReadings } from "./undelivered.js";
 
 const BACKOFF_MIN_MS = 50;
 const BACKOFF_MAX_MS = 2000;
@@ -20,6 +20,7 @@ const BACKOFF_MAX_MS = 2000;
 const RETRY_AFTER_MAX_MS = 10_000;
 const PROBLEM_PREFIX = "urn:headcount:problem:";
 export const LIMIT_EXCEEDED = `${PROBLEM_PREFIX}limit-exceeded`;
+const SPEND_PATHS = ["/spend", "/reserve"];
 const BASIC_CHALLENGE = /(?:^|,)\s*basic(?:[\s,]|$)/i;
 const PASSWORD_REQUIRED =
   "a proxy in front of the service asks for basic authentication, and got no user and password that it accepts; " +
@@ -104,7 +105,7 @@ class Timeout extends Error {}
 
 export class Transport {
   readonly session = new Session();
-  readonly settlements = new Settlements();
+  readonly undelivered = new UndeliveredReadings();
   readonly warnings = new Throttle();
   readonly conflicts = new Conflicts();
   /** In the order of preference. */
@@ -137,7 +138,7 @@ export class Transport {
     if (held.length > 0) headers["Headcount-After"] = held.join();
     const retryUntil = performance.now() + this.retryForMs;
     const failures: Failures = {
-      isSpend: path === "/spend",
+      isSpend: SPEND_PATHS.includes(path),
       once,
       retryUntil,
       errors: new Map(),
@@ -285,7 +286,7 @@ export class Transport {
         if (isClientError(status)) doubt.rejections--;
         return { answer };
       }
-      const invalid = path === "/spend" && !foreign ? answer?.errors?.[0] : undefined;
+      const invalid = SPEND_PATHS.includes(path) && !foreign ? answer?.errors?.[0] : undefined;
       const isBasic = foreign && status === 401 && BASIC_CHALLENGE.test(response.headers.get("WWW-Authenticate") ?? "");
       let detail = (invalid ?? answer)?.detail ?? "the response is not from Headcount";
       if (status === 404) {

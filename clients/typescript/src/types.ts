@@ -280,13 +280,13 @@ export interface Limit extends Partial<Pick<MeterQuery, "from" | "to" | "tz" | "
   measure?: "sum" | "count" | "distinct";
 }
 
-/** A reading with 1 to 4 limits. The reading must count in each limit. */
+/** A reading with up to 16 limits. The reading must have the meter and the dimensions that each limit names. */
 export interface NewSpend extends Omit<NewReading, "revision"> {
   limits: readonly Limit[];
 }
 
 export interface SpendOptions {
-  /** The time for the whole call, with its retries. Then the call rejects with a `SpendError`. */
+  /** The time for the whole call, with the tenant's queued readings and retries. Then it rejects with `SpendError`. */
   deadlineMs?: number | undefined;
 }
 
@@ -298,6 +298,8 @@ export interface LimitState {
   remaining: string;
   /** Whether this limit refused the spend. */
   exceeded: boolean;
+  /** Present if the limit did not apply, because its `where` names another value than the reading has. */
+  skipped?: true;
 }
 
 /** The decision about a spend. */
@@ -323,10 +325,13 @@ export interface MonthlyOptions extends DailyOptions {
 }
 
 export interface ReserveOptions {
-  /** 1 to 4 limits. The estimate must count in each limit. */
+  /** Up to 16 limits that the estimate must fit. */
   limits: readonly Limit[];
-  /** At most 7. */
+  /** The reading's id. Once it is settled, cancelled or released, it gets 409. Default: a random one. */
+  id?: Id | undefined;
   dimensions?: NewReading["dimensions"];
+  /** When the service releases the estimate. A later settlement is still billed. Default: an hour. */
+  releaseAfterMs?: number | undefined;
   /** The time for the decision, with its retries. Then the call rejects with a `SpendError`. Default: 5,000. */
   deadlineMs?: number | undefined;
   /**
@@ -338,19 +343,29 @@ export interface ReserveOptions {
   signal?: AbortSignal | undefined;
 }
 
-/** An estimate that counts until the noted amounts replace it. Noting after that throws a `HeadcountError`. */
+/** The empty record lets a note be a callback of `forEach`, whose index it ignores. */
+export type NoteOptions = {
+  /** The final dimensions, such as the model that answered. They are merged over the earlier ones; null removes one. */
+  dimensions?: NewReading["dimensions"];
+} & Record<never, never>;
+
+/** An estimate that counts in limits until the noted amounts replace it. A later note throws a `HeadcountError`. */
 export interface Reservation {
-  /** The reading's id. A correction needs `id`, `time` and revision 3. */
+  /** The reading's id. A correction needs `id`, `time` and a revision above 0. */
   readonly id: string;
   /** The reading's time, in RFC 3339. */
   readonly time: string;
   /** Adds to the amounts to bill, also in meters that the estimate lacks. Null is absent. */
-  readonly add: (values: NewReading["values"]) => void;
+  readonly add: (values: NewReading["values"], options?: NoteOptions) => void;
   /** Replaces the noted amounts of these meters. */
-  readonly set: (values: NewReading["values"]) => void;
+  readonly set: (values: NewReading["values"], options?: NoteOptions) => void;
   /**
-   * Queues the noted amounts. A reserved meter without a note keeps its estimate, which is logged as an error. It never
-   * throws, and further calls do nothing.
+   * Queues the noted amounts. If only some reserved meters have a note, the others bill their estimate, which is logged
+   * as an error. After the settlement, it does nothing.
+   *
+   * @throws {HeadcountError} if nothing was noted. Then nothing is billed.
    */
   readonly settle: () => void;
+  /** Frees the estimate now and bills nothing, whatever was noted. After the settlement, it does nothing. */
+  readonly cancel: () => void;
 }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import ssl
+import uuid
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from datetime import date, datetime
@@ -19,7 +20,7 @@ from ._delivery import ReadingId, VoidId, deliver, fail, failure, line, reading_
 from ._names import text, texts
 from ._queue import Queue
 from ._readings import Amounts, amounts
-from ._reservations import AsyncBlock, Block, Reservation, settle_open
+from ._reservations import AsyncBlock, Block, Reservation, ReserveTerms, settle_open
 from ._routes import Route
 from ._rows import Row
 from ._sender import Batching, Sender
@@ -62,6 +63,8 @@ SCAN_TIMEOUT_S = 60
 PURGE_TIMEOUT_S = 3600
 # How long a reservation waits for its decision by default.
 RESERVE_DEADLINE_S = 5
+# How long an estimate counts by default, unless it is settled.
+RELEASE_AFTER_S = 3600
 
 T = TypeVar("T")
 
@@ -164,11 +167,10 @@ class _Base:
             self._sender.discard(tenant)
         return is_erased
 
-    def _accept_erasure(self, tenant: Name, headers: dict[str, str], answer: Json) -> None:
+    def _accept_erasure(self, headers: dict[str, str], answer: Json) -> None:
         if answer.get("erased") is not True or not answer.get("token"):
             raise RequestError("the response is not from Headcount", 200, foreign=True)
         self._transport.session.record(headers, answer)
-        self._transport.settlements.discard(text(tenant))
 
 
 def _reopened(answer: Json) -> bool:
@@ -196,11 +198,11 @@ def _item(tenant: Name, id: Name, time: datetime | None) -> tuple[str, str, date
     return text(tenant), text(id), time
 
 
-def _bounded_tenant(tenant: Name) -> str:
-    name = text(tenant)
-    if len(name) > ITEM_CHARS_MAX:
-        raise ValueError("a tenant has at most 256 characters")
-    return name
+def _reserved_item(tenant: Name, id: Name | None) -> tuple[str, str]:
+    names = text(tenant), text(uuid.uuid4() if id is None else id)
+    if sum(map(len, names)) > ITEM_CHARS_MAX:
+        raise ValueError("a tenant has at most 256 characters, and an id 512")
+    return names
 
 
 def _row(tenant: Name, id: Name, time: datetime | None) -> Row:
@@ -276,7 +278,7 @@ class Client(_Base):
         self._sender.drain()
         headers = self._transport.session.headers()
         answer = self._transport.request("DELETE", path, "erased", params=names, headers=headers)
-        self._accept_erasure(tenant, headers, answer)
+        self._accept_erasure(headers, answer)
         self._sender.discard(text(tenant))
 
     def reopen(self, tenant: Name) -> bool:
@@ -289,8 +291,6 @@ class Client(_Base):
         is_clear = self._discard_if_erased(text(tenant))
         timeout = httpx.Timeout(self._transport.timeout, read=self._transport.timeout + PURGE_TIMEOUT_S)
         reopened = _reopened(self._transport.request("POST", path, "reopened", params=names, timeout=timeout))
-        if reopened:
-            self._transport.settlements.discard(text(tenant))
         if reopened and not is_clear:
             self._sender.discard(text(tenant))
         return reopened
@@ -405,14 +405,15 @@ class Client(_Base):
         limits: Iterable[Limit],
         deadline: float | None = None,
     ) -> SpendResult:
-        """Store a reading only if it fits 1 to 4 limits. A refusal is a result that is false.
+        """Store a reading only if it fits its limits, of which there may be 16. A refusal is a result that is false.
 
-        The spend is sent at once, without a flush, and retried for at most `deadline` seconds. Raises `SpendError`
-        if there is no decision. If the result or error has `may_count`, or the call is cancelled, cancel the spend
-        by posting zeros at revision 1.
+        The tenant's queued readings are delivered first. Raises `SpendError` if there is no decision within `deadline`
+        seconds. If the result or error has `may_count`, or the call is cancelled, cancel the spend by posting zeros at
+        revision 1.
         """
         self._sender.check_open()
-        return Spend(self._transport, _item(tenant, id, time), values, dimensions, limits).send(Deadline(deadline))
+        spend = Spend(self._transport, self._sender, _item(tenant, id, time), values, dimensions, limits)
+        return spend.send(Deadline(deadline))
 
     def reserve(
         self,
@@ -420,27 +421,31 @@ class Client(_Base):
         estimate: Mapping[str, Amount | None],
         *,
         limits: Iterable[Limit],
+        id: Name | None = None,
         dimensions: Mapping[str, Dimension] | None = None,
+        release_after: float = RELEASE_AFTER_S,
         deadline: float | None = RESERVE_DEADLINE_S,
         fail_open: bool = False,
     ) -> AbstractContextManager[Reservation, None]:
-        """Spend an estimate when a `with` block begins, and bill what the block has noted, however it ends.
+        """Reserve an estimate when a `with` block begins, and bill what the block has noted, however it ends.
 
-        Entering raises `LimitExceeded` for a refusal, and `SpendError` without a decision. Neither needs a void.
-        At a normal end, a reserved meter without a note keeps its estimate, and the block raises `RuntimeError`.
-        Another thread may leave the block. For a stream, note the prompt as soon as the provider begins to answer,
-        or a disconnect leaves the prompt unbilled.
+        Entering delivers the tenant's queued readings first. It raises `LimitExceeded` for a refusal, and `SpendError`
+        without a decision. Neither needs a void. A normal end raises `RuntimeError` if the block has neither noted nor
+        cancelled, and then bills nothing. It also raises if the block has noted only some of the reserved meters; the
+        others then bill their estimate. Another thread may leave the block. For a stream, note the prompt as soon as
+        the provider begins to answer, or a disconnect leaves the prompt unbilled.
 
         Args:
-            estimate: Amounts above 0, by meter.
-            limits: 1 to 4 limits that the estimate must fit.
-            dimensions: At most 7.
+            estimate: Amounts by meter. At least one is above 0, and none is negative. A meter with 0 needs no note.
+            limits: Up to 16 limits that the estimate must fit.
+            id: The reading's id, by default a random one. Once it is settled, cancelled or released, it gets 409.
+            release_after: Seconds after which the service releases the estimate. A later settlement is still billed.
             deadline: Seconds to wait for a decision.
             fail_open: Whether to serve and bill without a decision, unless an attempt failed with a 4xx other than a
                 balance's 410, which the client follows.
         """
-        name = _bounded_tenant(tenant)
-        return Block(self._transport, self._sender, name, estimate, dimensions, limits, deadline, fail_open)
+        terms = ReserveTerms(limits, release_after, deadline, fail_open)
+        return Block(self._transport, self._sender, _reserved_item(tenant, id), estimate, dimensions, terms)
 
     def void_readings(self, tenant: Name, ids: Name | Iterable[Name]) -> None:
         """Take the readings of one id or many out of all meters, whatever their revision. Raises as `void` does."""
@@ -641,7 +646,7 @@ class AsyncClient(_Base):
         await self._sender.adrain()
         headers = self._transport.session.headers()
         answer = await self._transport.arequest("DELETE", path, "erased", params=names, headers=headers)
-        self._accept_erasure(tenant, headers, answer)
+        self._accept_erasure(headers, answer)
         await asyncio.to_thread(self._sender.discard, text(tenant))
 
     async def reopen(self, tenant: Name) -> bool:
@@ -654,8 +659,6 @@ class AsyncClient(_Base):
         is_clear = await asyncio.to_thread(self._discard_if_erased, text(tenant))
         timeout = httpx.Timeout(self._transport.timeout, read=self._transport.timeout + PURGE_TIMEOUT_S)
         reopened = _reopened(await self._transport.arequest("POST", path, "reopened", params=names, timeout=timeout))
-        if reopened:
-            self._transport.settlements.discard(text(tenant))
         if reopened and not is_clear:
             await asyncio.to_thread(self._sender.discard, text(tenant))
         return reopened
@@ -771,14 +774,14 @@ class AsyncClient(_Base):
         limits: Iterable[Limit],
         deadline: float | None = None,
     ) -> SpendResult:
-        """Store a reading only if it fits 1 to 4 limits. A refusal is a result that is false.
+        """Store a reading only if it fits its limits, of which there may be 16. A refusal is a result that is false.
 
-        The spend is sent at once, without a flush, and retried for at most `deadline` seconds. Raises `SpendError`
-        if there is no decision. If the result or error has `may_count`, or the call is cancelled, cancel the spend
-        by posting zeros at revision 1.
+        The tenant's queued readings are delivered first. Raises `SpendError` if there is no decision within `deadline`
+        seconds. If the result or error has `may_count`, or the call is cancelled, cancel the spend by posting zeros at
+        revision 1.
         """
         self._sender.check_open()
-        spend = Spend(self._transport, _item(tenant, id, time), values, dimensions, limits)
+        spend = Spend(self._transport, self._sender, _item(tenant, id, time), values, dimensions, limits)
         return await spend.asend(Deadline(deadline))
 
     def reserve(
@@ -787,13 +790,15 @@ class AsyncClient(_Base):
         estimate: Mapping[str, Amount | None],
         *,
         limits: Iterable[Limit],
+        id: Name | None = None,
         dimensions: Mapping[str, Dimension] | None = None,
+        release_after: float = RELEASE_AFTER_S,
         deadline: float | None = RESERVE_DEADLINE_S,
         fail_open: bool = False,
     ) -> AbstractAsyncContextManager[Reservation, None]:
         """`Client.reserve` for `async with`. A cancellation settles too. Another task may leave the block."""
-        name = _bounded_tenant(tenant)
-        return AsyncBlock(self._transport, self._sender, name, estimate, dimensions, limits, deadline, fail_open)
+        terms = ReserveTerms(limits, release_after, deadline, fail_open)
+        return AsyncBlock(self._transport, self._sender, _reserved_item(tenant, id), estimate, dimensions, terms)
 
     async def void_readings(self, tenant: Name, ids: Name | Iterable[Name]) -> None:
         """Take the readings of one id or many out of all meters, whatever their revision. Raises as `void` does."""

@@ -8,9 +8,8 @@ version that came after it had counted.
 
 from __future__ import annotations
 
-import contextlib
 import logging
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from collections.abc import Iterable
 
 from ._log import log
@@ -26,7 +25,8 @@ class Conflicts:
     def __init__(self) -> None:
         # The hashes of the corrections that this process has added, and that cannot have reached the service yet.
         self._fresh: OrderedDict[int, None] = OrderedDict()
-        self._uncollected: deque[Conflict] = deque()
+        # By the reading's JSON, because a spend and the sender may both post it.
+        self._uncollected: dict[str, Conflict] = {}
 
     def expect(self, line: str) -> None:
         """Take a correction that is being added, as JSON."""
@@ -43,15 +43,13 @@ class Conflicts:
             for line in lines:
                 self._fresh.pop(hash(line), None)
 
-    def add(self, conflicts: list[Conflict]) -> None:
+    def add(self, by_line: dict[str, Conflict]) -> None:
         """Hand conflicts to the next flush. They are logged too, because there may never be one."""
-        if conflicts:
+        if new := [(line, it) for line, it in by_line.items() if line not in self._uncollected]:
+            conflicts = [it for _, it in new]
             log(logging.ERROR, ConflictError(conflicts), conflicts=conflicts)
-            self._uncollected.extend(conflicts[: max(0, CONFLICTS_LISTED_MAX - len(self._uncollected))])
+            self._uncollected.update(new[: max(0, CONFLICTS_LISTED_MAX - len(self._uncollected))])
 
     def collect(self) -> ConflictError | None:
-        conflicts = []
-        with contextlib.suppress(IndexError):
-            for _ in range(len(self._uncollected)):
-                conflicts.append(self._uncollected.popleft())
+        conflicts = [it for line in list(self._uncollected) if (it := self._uncollected.pop(line, None))]
         return ConflictError(conflicts) if conflicts else None

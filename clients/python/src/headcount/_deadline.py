@@ -1,4 +1,4 @@
-"""The time that a read has left.
+"""The time that a read or a spend has left.
 
 Invariant: a deadline ends only its caller's waiting. It never makes the client give up an item.
 """
@@ -23,9 +23,9 @@ class Deadline:
     def __init__(self, seconds: float | None) -> None:
         if seconds is not None and math.isnan(seconds):
             raise ValueError("deadline must be a number of seconds")
-        self._seconds = math.inf if seconds is None or seconds > DEADLINE_MAX_S else float(seconds)
-        self._end = time.monotonic() + self._seconds
-        self.is_set = self._seconds < math.inf
+        self.seconds = math.inf if seconds is None or seconds > DEADLINE_MAX_S else float(seconds)
+        self._end = time.monotonic() + self.seconds
+        self.is_set = self.seconds < math.inf
 
     def is_within(self, seconds: float) -> bool:
         return time.monotonic() + seconds >= self._end
@@ -50,7 +50,7 @@ class Deadline:
 
     def error(self, cause: Exception | None = None) -> DeadlineError:
         why = f": {cause}" if cause else ""
-        return DeadlineError(f"no answer within the deadline of {self._seconds:g} s{why}")
+        return DeadlineError(f"no answer within the deadline of {self.seconds:g} s{why}")
 
 
 NO_DEADLINE = Deadline(None)

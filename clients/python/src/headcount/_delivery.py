@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import json
 import random
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 from json.encoder import encode_basestring_ascii as quote
 from time import monotonic, sleep
@@ -117,6 +117,7 @@ def deliver(
                     groups += [[row for row in batch if row[0] in half], [row for row in batch if row[0] not in half]]
                 else:
                     refused += [(row, error) for row in batch]
+                    transport.undelivered.remove(batch)
             done += len(batch)
     return Result(refused, [])
 
@@ -210,34 +211,27 @@ def _object(pairs: Pairs) -> str:
 
 
 def _post(transport: Transport, batch: list[Row], void: str | None, once: bool) -> list[tuple[Row, RequestError]]:
-    request, doubt = post_request(transport, batch, void), Doubt()
-    try:
-        receipt = transport.request(**request, has_halves=len(batch) > 1, once=once, doubt=doubt)
-    finally:
-        if doubt.exists:
-            transport.conflicts.mark_sent(map(line, batch))
-    invalid = accept_receipt(transport, batch, request, receipt)
-    transport.conflicts.add(
-        [
-            Conflict(_reading(tenant, id, encoded), code)
-            for (tenant, id, encoded), code in ((batch[it["index"]], it["code"]) for it in receipt.get("conflicts", ()))
-            if isinstance(encoded, EncodedReading)
-            and (code == "conflicting" or transport.conflicts.is_fresh(encoded.line))
-        ]
-    )
-    transport.conflicts.mark_sent(map(line, batch))
-    return invalid
+    with posting(transport, batch, void) as request:
+        receipt = transport.request(**request, has_halves=len(batch) > 1, once=once)
+    return accept_receipt(transport, batch, request, receipt)
 
 
-def post_request(transport: Transport, batch: list[Row], void: str | None = None) -> Json:
-    """Return the transport's arguments for a batch of one kind."""
+@contextlib.contextmanager
+def posting(transport: Transport, batch: list[Row], void: str | None = None) -> Iterator[Json]:
+    """Surround the post of a batch of one kind, and yield the transport's arguments."""
     body = "\n".join(map(line, batch)) + "\n"
     if len(body) > BODY_BYTES_MAX:
         raise RequestError("the body is too large", 413)
     rest = batch[0][2]
     path = void or ("/items" if rest is None else "/readings" if type(rest) is EncodedReading else "/events")
     headers = {"Content-Type": "application/x-ndjson", **transport.session.headers()}
-    return {"method": "POST", "path": f"{path}?partial=true", "field": "accepted", "content": body, "headers": headers}
+    target = {"method": "POST", "path": f"{path}?partial=true", "field": "accepted"}
+    doubt = Doubt()
+    try:
+        yield {**target, "content": body, "headers": headers, "doubt": doubt}
+    finally:
+        if doubt.exists:
+            transport.conflicts.mark_sent(map(line, batch))
 
 
 def accept_receipt(
@@ -251,6 +245,14 @@ def accept_receipt(
     invalid = {error["index"]: error for error in receipt.get("errors", ())}
     if receipt["accepted"] != len(batch) - len(invalid):
         raise _Unaccounted("the response does not account for every item; check the URL", 200, foreign=True)
-    if type(batch[0][2]) is EncodedReading:
-        transport.settlements.acknowledge(batch)
+    transport.conflicts.add(
+        {
+            encoded.line: Conflict(_reading(tenant, id, encoded), code)
+            for (tenant, id, encoded), code in ((batch[it["index"]], it["code"]) for it in receipt.get("conflicts", ()))
+            if isinstance(encoded, EncodedReading)
+            and (code == "conflicting" or transport.conflicts.is_fresh(encoded.line))
+        }
+    )
+    transport.conflicts.mark_sent(map(line, batch))
+    transport.undelivered.remove(batch)
     return [(batch[n], RequestError(error["detail"], 422, code=error.get("code"))) for n, error in invalid.items()]

@@ -98,6 +98,7 @@ class Queue(Sender):
     def _append(self, row: Row) -> None:
         """The lock is held."""
         self._rows.append(row)
+        self._transport.undelivered.add(row)
         self._schedule(len(self._rows) - self._in_flight)
         if self._is_saved:
             try:

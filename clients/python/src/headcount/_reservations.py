@@ -1,4 +1,4 @@
-"""Reservations: an estimate is spent before a call, and replaced afterwards by the amounts that the call has noted.
+"""Reservations: an estimate is reserved before a call, and replaced afterwards by the amounts that the call has noted.
 
 Invariant: once a spend may count, every way out queues its settlement. Settling never awaits, so a cancellation cannot
 interrupt it. Only the process that opened a reservation settles it.
@@ -9,47 +9,52 @@ from __future__ import annotations
 import contextlib
 import os
 import threading
-import uuid
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timezone
 from decimal import Context, Decimal
+from typing import NamedTuple
 
 from . import _sigterm
 from ._deadline import Deadline
-from ._delivery import accept_receipt, post_request, reading_row
-from ._readings import DIMENSIONS_MAX, VALUE_CHARS_MAX, Amounts, amounts
+from ._delivery import reading_row
+from ._readings import VALUE_CHARS_MAX, Amounts, amounts
 from ._rows import Row
 from ._sender import Sender
-from ._settlements import Settlement, could_fit
 from ._spends import Spend
-from ._transport import Json, Transport, is_rejection
-from ._types import Amount, DeadlineError, Dimension, Limit, LimitExceeded, RequestError, SpendError, SpendResult
+from ._transport import Transport
+from ._types import Amount, Dimension, Limit, LimitExceeded, SpendError, SpendResult
 
-# The dimension by which a sweep finds open reservations.
-RESERVED = "headcount_reserved"
-# The estimate is revision 0 and a sweep is revision 1, so a late settlement replaces both.
-SETTLEMENT_REVISION = 2
+# The service shows an open estimate with these dimensions. A settlement with them could pass for an estimate.
+ESTIMATE_DIMENSIONS = ("headcount_reserved", "headcount_release_at")
+ID_USED = "urn:headcount:problem:id-used"
+RELEASE_AFTER_MAX_S = 365 * 86400
 # The application's context may round. This one keeps far more digits than the service, and its results fit a reading.
 EXACT = Context(prec=VALUE_CHARS_MAX // 2, Emin=-VALUE_CHARS_MAX, Emax=VALUE_CHARS_MAX, traps=[])
 # The greatest amount that the service rounds to 0.
 ZERO_MAX = Decimal("0.5e-12")
-# The most settlements in one post of a refused call.
-SETTLEMENTS_PER_POST_MAX = 1000
+
+
+class ReserveTerms(NamedTuple):
+    limits: Iterable[Limit]
+    release_after_s: float
+    deadline_s: float | None
+    fail_open: bool
 
 
 class Reservation:
     """The call inside a block of `reserve`. Any thread may note amounts.
 
-    `id` and `time` are the reading's. A correction needs both, and revision 3.
+    `id` and `time` are the reading's. A correction needs both, and a revision above 0.
     """
 
-    def __init__(self, time: datetime, estimate: Amounts) -> None:
-        self._id = str(uuid.uuid4())
+    def __init__(self, tenant: str, id: str, time: datetime, estimate: Amounts) -> None:
+        self._tenant = tenant
+        self._id = id
         self._time = time
+        self._estimate = {meter: EXACT.create_decimal(it) for meter, it in estimate.values}
         self._dimensions = estimate.dimensions
-        self._totals = {meter: Decimal(0) for meter, _ in estimate.values}
-        self._unnoted = dict(estimate.values)
-        self._settled: Settlement | None = None
+        self._noted: dict[str, Decimal] = {}
+        self._settled: Row | None = None
         self._pid = os.getpid()
         # Reentrant, so that a signal handler can close the client.
         self._lock = threading.RLock()
@@ -62,87 +67,63 @@ class Reservation:
     def time(self) -> datetime:
         return self._time
 
-    def add(self, values: Mapping[str, Amount | None]) -> None:
+    def add(self, values: Mapping[str, Amount | None], *, dimensions: Mapping[str, Dimension] | None = None) -> None:
         """Add to the amounts that will be billed, also in meters without an estimate. None is skipped.
 
-        Raises `TypeError` or `ValueError` for an invalid amount, and `RuntimeError` after the settlement.
+        `dimensions`, such as the model that answered, are merged over the reservation's; None removes one. Raises
+        `TypeError` or `ValueError` for an invalid amount or dimension, and `RuntimeError` after the settlement.
         """
-        self._note(values, adds=True)
+        self._note(values, dimensions, adds=True)
 
-    def set(self, values: Mapping[str, Amount | None]) -> None:
-        """Replace the noted amounts of these meters, and keep the other meters. Raises as `add` does."""
-        self._note(values, adds=False)
+    def set(self, values: Mapping[str, Amount | None], *, dimensions: Mapping[str, Dimension] | None = None) -> None:
+        """Replace the noted amounts of these meters, and keep the other meters. Otherwise it is as `add`."""
+        self._note(values, dimensions, adds=False)
 
-    def _note(self, values: Mapping[str, Amount | None], adds: bool) -> None:
+    def cancel(self) -> None:
+        """Free the estimate now and bill nothing, whatever was noted. After the settlement, it does nothing."""
+        self._check_process()
+        with self._lock:
+            if not self._settled:
+                self._noted = {}
+                self._settlement(is_normal=False)
+        _settle([self])
+
+    def _check_process(self) -> None:
         if self._pid != os.getpid():
             raise RuntimeError("the reservation belongs to the parent process; note its amounts there")
+
+    def _note(self, values: Mapping[str, Amount | None], named: Mapping[str, Dimension] | None, adds: bool) -> None:
+        self._check_process()
         with self._lock:
             if self._settled:
-                raise RuntimeError("the reservation is settled; note amounts before its block or its client ends")
-            if isinstance(values, Mapping) and all(it is None for it in values.values()):
-                return
-            totals = dict(self._totals)
-            noted = dict(amounts(values, self._time, None, 0).values)
-            for meter, amount in noted.items():
-                totals[meter] = EXACT.add(totals.get(meter, 0) if adds else 0, EXACT.create_decimal(amount))
+                raise RuntimeError("the reservation is settled; note amounts before it is cancelled or its block ends")
+            noted = dict(self._noted)
+            if not (isinstance(values, Mapping) and all(it is None for it in values.values())):
+                for meter, amount in amounts(values, self._time, None, 0).values:
+                    noted[meter] = EXACT.add(noted.get(meter, 0) if adds else 0, EXACT.create_decimal(amount))
+            merged = None if named is None else {**dict(self._dimensions), **named}
             # Too many meters or too large a sum must fail here, and not lose the whole settlement.
-            amounts(totals, self._time, None, 0)
-            self._totals = totals
-            self._unnoted = {meter: it for meter, it in self._unnoted.items() if meter not in noted}
+            checked = amounts({**self._estimate, **noted}, self._time, merged, 0)
+            _check_dimensions(checked)
+            self._noted = noted
+            if merged is not None:
+                self._dimensions = checked.dimensions
 
-    def _settlement(self, tenant: str, estimate: Amounts, is_normal: bool) -> Settlement:
+    def _unnoted(self) -> dict[str, Decimal]:
+        return {meter: it for meter, it in self._estimate.items() if it > ZERO_MAX and meter not in self._noted}
+
+    def _settlement(self, is_normal: bool) -> Row:
         """Take no more notes. Every call returns the same reading."""
         with self._lock:
             if not self._settled:
-                # The call was served, so a meter that was forgotten must not be free.
-                kept = {meter: EXACT.create_decimal(it) for meter, it in self._unnoted.items() if is_normal}
-                totals = {**self._totals, **kept}
+                # A note shows that the call was served, so a meter that was forgotten must not be free.
+                kept = self._unnoted() if is_normal and self._noted else {}
+                totals = {**dict.fromkeys(self._estimate, Decimal(0)), **self._noted, **kept}
                 values = tuple((meter, str(total or 0)) for meter, total in totals.items())
-                # With dimensions, a call that used nothing would bill an active user.
+                # If the estimate was never stored, zeros with dimensions would bill an active user.
                 dimensions = self._dimensions if any(it.copy_abs() > ZERO_MAX for it in totals.values()) else ()
-                used = Amounts(self._time, values, dimensions, SETTLEMENT_REVISION)
-                self._settled = Settlement(reading_row(tenant, self._id, used), self._time, estimate, used)
+                self._settled = reading_row(self._tenant, self._id, Amounts(self._time, values, dimensions, 0))
             return self._settled
-
-
-class _Posts:
-    """Posts the settlements that a refusal has missed. The sender may be held up by a silent URL or by a backlog."""
-
-    def __init__(self, transport: Transport, missed: list[Settlement], size: int) -> None:
-        self._transport = transport
-        self._missed = missed
-        self._size = min(size, SETTLEMENTS_PER_POST_MAX)
-
-    def send(self, deadline: Deadline) -> None:
-        while batch := self._next_batch():
-            with self._halving(batch):
-                request = post_request(self._transport, batch)
-                self._accept(batch, request, self._transport.request(**request, is_urgent=True, deadline=deadline))
-
-    async def asend(self, deadline: Deadline) -> None:
-        while batch := self._next_batch():
-            with self._halving(batch):
-                request = post_request(self._transport, batch)
-                receipt = self._transport.arequest(**request, is_urgent=True, deadline=deadline)
-                self._accept(batch, request, await deadline.bound(receipt))
-
-    def _next_batch(self) -> list[Row]:
-        self._missed = [it for it in self._missed if it in self._transport.settlements]
-        return [it.row for it in self._missed[: self._size]]
-
-    def _accept(self, batch: list[Row], request: Json, receipt: Json) -> None:
-        # The sender posts these too, and reports the invalid ones.
-        accept_receipt(self._transport, batch, request, receipt)
-        del self._missed[: len(batch)]
-
-    @contextlib.contextmanager
-    def _halving(self, batch: list[Row]) -> Iterator[None]:
-        try:
-            yield
-        except RequestError as error:
-            if error.status != 413 or len(batch) == 1:
-                raise
-            self._size = len(batch) // 2
 
 
 class _Block:
@@ -152,99 +133,76 @@ class _Block:
         self,
         transport: Transport,
         sender: Sender,
-        tenant: str,
+        item: tuple[str, str],
         estimate: Mapping[str, Amount | None],
         dimensions: Mapping[str, Dimension] | None,
-        limits: Iterable[Limit],
-        deadline: float | None,
-        fail_open: bool,
+        terms: ReserveTerms,
     ) -> None:
         sender.check_open()
         now = datetime.now(timezone.utc)
         # The service stores milliseconds.
         time = now.replace(microsecond=now.microsecond // 1000 * 1000)
         reading = amounts(estimate, time, dimensions, 0)
-        _check_estimate(reading)
-        self._transport, self._sender, self._tenant = transport, sender, tenant
-        self._deadline_s, self._fail_open = deadline, fail_open
-        self._call = Reservation(time, reading)
-        marked = {**dict(reading.dimensions), RESERVED: "true"}
-        self._spend = Spend(transport, (tenant, self._call.id, time), dict(reading.values), marked, limits)
-        self._estimate = reading._replace(dimensions=tuple(marked.items()))
-        self._was_entered = self._was_post_rejected = False
+        _check_dimensions(reading)
+        self._call = Reservation(*item, time, reading)
+        if min(self._call._estimate.values()) < 0 or not self._call._unnoted():
+            raise ValueError("an estimate needs an amount above 0 at 12 decimals, and no negative one")
+        if not 0 < terms.release_after_s <= RELEASE_AFTER_MAX_S:
+            raise ValueError(f"release_after must be a number of seconds above 0, and at most {RELEASE_AFTER_MAX_S}")
+        self._transport = transport
+        self._sender = sender
+        self._terms = terms
+        release_after_s = float(terms.release_after_s)
+        self._spend = Spend(transport, sender, (*item, time), estimate, dimensions, terms.limits, release_after_s)
+        self._was_entered = False
 
     @contextlib.contextmanager
     def _opening(self) -> Iterator[Deadline]:
-        """Surround the spends. Ends without an error only if the call is to be served."""
+        """Surround the spend. Ends without an error only if the call is to be served."""
         if self._was_entered or self._call._pid != os.getpid():
             raise RuntimeError("a reservation is for one block in one process; call reserve again")
         self._was_entered = True
         try:
             # Before the check, so that a concurrent close either finds this block or stops it.
-            _open.add(self)
+            _open[self._call] = self._sender
             self._sender.check_open()
             if not _sigterm.cover():
                 _sigterm.halt_if_dying()
             try:
-                yield Deadline(self._deadline_s)
+                yield Deadline(self._terms.deadline_s)
             except SpendError as error:
                 self._serve_or_raise(error)
             self._sender.check_open()
-        except BaseException:
-            if self._spend.may_count:
-                _settle([self])
-            _open.discard(self)
+        except BaseException as error:
+            # A used id has no open estimate, and zeros would conflict with its settlement.
+            if self._spend.may_count and not (isinstance(error, SpendError) and error.type == ID_USED):
+                _settle([self._call])
+            _open.pop(self._call, None)
             raise
 
     def _serve_or_raise(self, error: SpendError) -> None:
-        # The caller has no id to void, because the settlement replaces an estimate that may count.
+        # The caller has nothing to cancel, because the settlement replaces an estimate that may count.
         undecided = SpendError(error.args[0], error.time, False)
-        if not self._fail_open or self._spend.was_rejected or self._was_post_rejected:
+        if not self._terms.fail_open or self._spend.was_rejected:
             raise undecided from error.__cause__
         self._transport.fail_open_warnings.warn(f"calls are served without checking their limits: {undecided}")
 
-    def _missed(self, result: SpendResult, delivered: list[Settlement]) -> list[Settlement]:
-        """Return the settlements that may not have counted in a refusal. `delivered` has those since its spend."""
-        if result:
-            return []
-        # In this order, a settlement that is acknowledged meanwhile is in at least one of the lists.
-        pending = self._transport.settlements.pending(self._tenant)
-        return list(dict.fromkeys(delivered + pending))
-
-    @contextlib.contextmanager
-    def _asking_again(self, refusal: SpendResult, missed: list[Settlement]) -> Iterator[_Posts]:
-        """Surround the second spend. Without its decision, the refusal stands unless the settlements may explain it."""
-        try:
-            yield _Posts(self._transport, missed, self._sender.batch_size)
-        except (RequestError, DeadlineError) as error:
-            if not all(could_fit(self._estimate, *it, missed) for it in zip(self._spend.limits, refusal.limits)):
-                return
-            if isinstance(error, SpendError):
-                raise
-            self._was_post_rejected = is_rejection(error) or is_rejection(error.__cause__)
-            reason = RequestError(f"the estimate may fit once this client's settlements are delivered: {error}")
-            raise SpendError(reason, self._call.time, False) from error
-
     def _end(self, is_normal: bool) -> None:
-        if _settle([self], is_normal) and is_normal and self._call._unnoted:
-            raise RuntimeError(
-                f"the reservation {self._call.id} of {self._tenant!r:.80} ended without a note of "
-                f"{', '.join(map(repr, self._call._unnoted))}, so the estimate is billed; "
-                "note each reserved meter with add or set inside the block, as 0 if it was not used"
-            )
+        call = self._call
+        if not (_settle([call], is_normal) and is_normal and call._unnoted()):
+            return
+        result = "the estimate is billed" if call._noted else "nothing is billed"
+        raise RuntimeError(
+            f"the reservation {call.id!r:.80} of {call._tenant!r:.80} ended without a note of "
+            f"{', '.join(map(repr, call._unnoted()))}, so {result}; inside the block, note each reserved meter with "
+            "add or set, as 0 if it was not used, or call cancel"
+        )
 
 
 class Block(_Block):
     def __enter__(self) -> Reservation:
         with self._opening() as deadline:
-            with self._transport.settlements.watching(self._tenant) as delivered:
-                result = self._spend.send(deadline)
-                missed = self._missed(result, delivered)
-            if missed:
-                with self._asking_again(result, missed) as posts:
-                    posts.send(deadline)
-                    result = self._spend.send(deadline)
-            _check_admitted(result)
+            _check_admitted(self._spend.send(deadline))
         return self._call
 
     def __exit__(self, kind: type[BaseException] | None, error: object, traceback: object) -> None:
@@ -254,28 +212,17 @@ class Block(_Block):
 class AsyncBlock(_Block):
     async def __aenter__(self) -> Reservation:
         with self._opening() as deadline:
-            with self._transport.settlements.watching(self._tenant) as delivered:
-                result = await self._spend.asend(deadline)
-                missed = self._missed(result, delivered)
-            if missed:
-                with self._asking_again(result, missed) as posts:
-                    await posts.asend(deadline)
-                    result = await self._spend.asend(deadline)
-            _check_admitted(result)
+            _check_admitted(await self._spend.asend(deadline))
         return self._call
 
     async def __aexit__(self, kind: type[BaseException] | None, error: object, traceback: object) -> None:
         self._end(is_normal=kind is None)
 
 
-def _check_estimate(estimate: Amounts) -> None:
-    for meter, amount in estimate.values:
-        if not EXACT.create_decimal(amount) > ZERO_MAX:
-            raise ValueError(f"the estimate of {meter!r} must be above 0 at 12 decimals, or it would pass any limit")
-    if len(estimate.dimensions) >= DIMENSIONS_MAX:
-        raise ValueError(f"a reservation has at most {DIMENSIONS_MAX - 1} dimensions, because reserve adds {RESERVED}")
-    if RESERVED in dict(estimate.dimensions):
-        raise ValueError(f"the dimension {RESERVED} marks open reservations; use another name")
+def _check_dimensions(reading: Amounts) -> None:
+    for name, _ in reading.dimensions:
+        if name in ESTIMATE_DIMENSIONS:
+            raise ValueError(f"the dimension {name} marks open reservations; use another name")
 
 
 def _check_admitted(result: SpendResult) -> None:
@@ -283,27 +230,28 @@ def _check_admitted(result: SpendResult) -> None:
         raise LimitExceeded(result.limits)
 
 
-def _settle(blocks: Iterable[_Block], is_normal: bool = False) -> bool:
-    """Settle the blocks that are open in this process, and return whether there were any."""
-    own = [it for it in blocks if it in _open and it._call._pid == os.getpid()]
-    for block in own:
-        block._sender.queue_settlement(block._call._settlement(block._tenant, block._estimate, is_normal))
+def _settle(calls: Iterable[Reservation], is_normal: bool = False) -> bool:
+    """Settle the reservations that are open in this process, and return whether there were any."""
+    own = {it: sender for it in calls if (sender := _open.get(it)) and it._pid == os.getpid()}
+    for call, sender in own.items():
+        sender.queue_settlement(call._settlement(is_normal))
         # Only now, or a concurrent close could flush too early. If both queue the reading, it counts once.
-        _open.discard(block)
-    for sender in {it._sender for it in own}:
+        _open.pop(call, None)
+    for sender in set(own.values()):
         sender.wake()
     return bool(own)
 
 
 def settle_open(sender: Sender | None = None) -> None:
     """Settle the reservations of one client, or of all clients."""
-    _settle(it for it in _open.copy() if sender is None or it._sender is sender)
+    _settle(call for call, it in _open.copy().items() if sender is None or it is sender)
 
 
 def last_settlements(sender: Sender) -> list[Row]:
     """Settle the reservations of one client without queueing the readings, because the process is being killed."""
-    own = [it for it in _open.copy() if it._sender is sender and it._call._pid == os.getpid()]
-    return [it._call._settlement(it._tenant, it._estimate, is_normal=False).row for it in own]
+    own = [call for call, it in _open.copy().items() if it is sender and call._pid == os.getpid()]
+    return [call._settlement(is_normal=False) for call in own]
 
 
-_open: set[_Block] = set()
+# The open reservations, each with the sender of its client.
+_open: dict[Reservation, Sender] = {}

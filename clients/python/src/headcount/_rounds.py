@@ -68,8 +68,8 @@ class Rounds(ABC):
     def reset(self) -> None:
         """Start empty. After a fork the parent delivers what was queued, and may have held the lock."""
         self._transport.reset()
-        # Reentrant, so that a signal handler can flush.
-        self._lock = threading.RLock()
+        # Reentrant, so that a signal handler can flush. With two locks, the handler could take them in the wrong order.
+        self._lock = self._transport.undelivered.lock
         self._changed = threading.Condition(self._lock)
         self._thread: int | None = None
         self._is_exiting = False
@@ -78,7 +78,7 @@ class Rounds(ABC):
         self._paused_until = 0.0
         self._backoffs = iter_backoffs()
         self._rounds_begun = self._rounds_ended = 0
-        self._round_end = _promise()
+        self._round_end = promise()
         self._flushes: list[_Flush] = []
         self._kept_log = Throttle()
 
@@ -265,7 +265,7 @@ class Rounds(ABC):
                 self._thread = None
             self._changed.notify_all()
             self._round_end.set_result(None)
-            self._round_end = _promise()
+            self._round_end = promise()
             return self._thread is not None
 
 
@@ -273,7 +273,7 @@ def _will_fork() -> bool:
     return _uwsgi.will_fork() and not _process.is_shutting_down()
 
 
-def _promise() -> Future[None]:
+def promise() -> Future[None]:
     """Return a future that one cancelled waiter cannot cancel for the others."""
     future: Future[None] = Future()
     future.set_running_or_notify_cancel()

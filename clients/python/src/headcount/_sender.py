@@ -26,7 +26,6 @@ from ._pass import KEPT_LISTED_MAX
 from ._rescue import Rescue
 from ._rounds import NEVER, Condition, Outcome, Rounds
 from ._rows import Row
-from ._settlements import Settlement
 from ._transport import Transport
 from ._types import DeadlineError, DeliveryError, Failure, KeptError, RequestError, SpoolError
 
@@ -119,20 +118,18 @@ class Sender(Rounds):
             with contextlib.suppress(DeadlineError):
                 await deadline.bound(self.async_wait(is_over, deadline))
 
-    def queue_settlement(self, settlement: Settlement) -> None:
+    def queue_settlement(self, row: Row) -> None:
         """Take a settlement without waiting or raising, even if the client is full or closed. Call `wake` next."""
-        # First, because a running round may deliver the settlement as soon as it is stored.
-        self._transport.settlements.add(settlement)
-        settlement.is_queued = self._store_settlement(settlement.row)
-        if not settlement.is_queued:
+        if not self._store_settlement(row):
             error = RequestError("not sent, because too many settlements are undelivered")
-            self._give_up([failure(settlement.row, error)], self._max_pending)
+            self._give_up([failure(row, error)], self._max_pending)
 
     def keeps_items(self) -> bool:
         return self._has_items() or bool(self._refused) or self.heir.has_items()
 
     def discard(self, tenant: str) -> None:
         """Forget the kept items of a tenant that is erased."""
+        self._transport.undelivered.discard(tenant)
         self._discard(tenant)
         with self._lock:
             self._refused = [row for row in self._refused if row[0] != tenant]
@@ -212,7 +209,6 @@ class Sender(Rounds):
         """Hand items to the next flush. They are logged too, because there may never be one."""
         if not failures:
             return
-        self._transport.settlements.give_up(failures)
         log(logging.ERROR, DeliveryError(failures), failures=failures)
         try:
             with self._lock:

@@ -1,6 +1,6 @@
 """The rounds of a client with a spool.
 
-Invariant: only settlements wait in memory, and only while the spool cannot take them.
+Invariant: only settlements are in memory alone, and only while the spool cannot take them.
 """
 
 from __future__ import annotations
@@ -20,10 +20,12 @@ from ._rescue import Rescue
 from ._rounds import NEVER, Outcome
 from ._rows import Row
 from ._sender import OVERFLOW_SETTLEMENTS_MAX, Batching, Sender
-from ._settlements import Settlement
 from ._spool import CLAIM_S, REFUSED, Spool
 from ._transport import Transport, iter_backoffs
 from ._types import DeliveryError, Failure, HeadcountError, RequestError, SpoolError
+
+# The most readings of the spool of which spends know. This bounds memory in an outage.
+INDEXED_READINGS_MAX = 100_000
 
 
 class SpoolSender(Sender):
@@ -44,9 +46,7 @@ class SpoolSender(Sender):
         if self._closed or self._pid != os.getpid():
             self.check_open()
         self._spool.add(row)
-        with self._lock:
-            self._added += 1
-            self._schedule(self._added)
+        self._note_added(row)
         self.wake()
         return True
 
@@ -78,10 +78,14 @@ class SpoolSender(Sender):
         except SpoolError as error:
             if not self._store_overflow(row, error):
                 return False
+        self._note_added(row)
+        return True
+
+    def _note_added(self, row: Row) -> None:
         with self._lock:
+            self._transport.undelivered.add(row, INDEXED_READINGS_MAX)
             self._added += 1
             self._schedule(self._added)
-        return True
 
     def _store_overflow(self, row: Row, cause: SpoolError) -> bool:
         try:
@@ -126,12 +130,10 @@ class SpoolSender(Sender):
         self._is_recovering = False
         with_refused = bool(self._flushes) or time.monotonic() >= self._refused_due
         overflow = list(self._overflow)
-        settlements = self._transport.settlements.queued()
-        return lambda: self._deliver(overflow, settlements, claim_s, with_refused)
+        serial = self._transport.undelivered.serial
+        return lambda: self._deliver(overflow, serial, claim_s, with_refused)
 
-    def _deliver(
-        self, overflow: list[Row], settlements: list[Settlement], claim_s: float, with_refused: bool
-    ) -> Outcome:
+    def _deliver(self, overflow: list[Row], serial: int, claim_s: float, with_refused: bool) -> Outcome:
         spool = self._spool
         this = Pass(spool, self._transport, self.batch_size, lambda it: self._give_up(it, self._max_pending))
         error: HeadcountError | None = None
@@ -146,9 +148,9 @@ class SpoolSender(Sender):
                 # Their client may die before it has delivered them.
                 if any(map(spool.sealed, REFUSED)):
                     due = min(due, time.monotonic() + CLAIM_S)
-                elif with_refused or due == NEVER:
+                else:
                     # Another client of the spool may have got the receipts.
-                    self._transport.settlements.remove(it for it in settlements if it.row[0] not in this.refused)
+                    self._transport.undelivered.remove_up_to(serial)
             if not self._is_exiting:
                 self.heir.look_now_and_then()
         except HeadcountError as stop:

@@ -28,11 +28,11 @@ from ._deadline import NO_DEADLINE, Deadline
 from ._log import Throttle
 from ._pool import AsyncPool, Pool
 from ._session import Session
-from ._settlements import Settlements
 from ._silence import PATIENCE_S, Abandoned, Health, Patience, cancelling
 from ._streams import Attempt
 from ._times import instant
 from ._types import EXPIRED, ExpiredError, RequestError
+from ._undelivered import UndeliveredReadings
 
 BACKOFF_MIN_S = 0.05
 BACKOFF_MAX_S = 2.0
@@ -40,6 +40,7 @@ BACKOFF_MAX_S = 2.0
 RETRY_AFTER_MAX_S = 10.0
 PROBLEM_PREFIX = "urn:headcount:problem:"
 LIMIT_EXCEEDED = PROBLEM_PREFIX + "limit-exceeded"
+SPEND_PATHS = ("/spend", "/reserve")
 BASIC_CHALLENGE = re.compile(r"(?:\A|,)\s*basic(?:[\s,]|\Z)", re.IGNORECASE)
 PASSWORD_REQUIRED = (
     "a proxy in front of the service asks for basic authentication, and got no user and password that it accepts; "
@@ -68,7 +69,7 @@ class _Failures:
     """The failed attempts of one request, by coordinator."""
 
     def __init__(self, method: str, path: str, count: int, retry_for: float, once: bool) -> None:
-        self._is_spend = path == "/spend"
+        self._is_spend = path in SPEND_PATHS
         # A reopening takes minutes, and a repetition would report that the name was not erased.
         self.may_abandon = count > 1 and not (method == "POST" and path.endswith("/reopen"))
         self.patience_s = PATIENCE_S
@@ -125,7 +126,7 @@ class Transport:
     def reset(self) -> None:
         """Forget what is undelivered, as after a fork."""
         self.session.reset_lock()
-        self.settlements = Settlements()
+        self.undelivered = UndeliveredReadings()
         self.conflicts = Conflicts()
 
     def sibling(self) -> Transport:
@@ -387,7 +388,7 @@ def _judge(path: str, field: str, outcome: httpx.Response | Exception) -> Json |
     if status == 404:
         detail = f"{detail.rstrip('.')}. Either the URL is not that of a coordinator, or a proxy hides the path {path}"
     code = None
-    if path == "/spend" and not is_foreign and (invalid := body.get("errors")):
+    if path in SPEND_PATHS and not is_foreign and (invalid := body.get("errors")):
         detail, code = invalid[0]["detail"], invalid[0].get("code")
     return RequestError(detail, status, body.get("type"), foreign=is_foreign, code=code)
 

@@ -252,7 +252,7 @@ class Limit:
     ) -> Limit:
         """Limit the month of each spend's time. A month begins on `day`, or on a shorter month's last day.
 
-        `tz` is an IANA name. To cap prepaid credits, limit a second meter, as `balance` describes.
+        `tz` is an IANA name.
         """
         if isinstance(day, bool) or day not in range(1, 32):
             raise ValueError(f"day must be an integer from 1 to 31, not {day!r:.80}")
@@ -268,20 +268,15 @@ class Limit:
         of: str | None = None,
         where: Where | None = None,
     ) -> Limit:
-        """Limit the day of each spend's time.
-
-        `tz` is an IANA name. To cap prepaid credits, limit a second meter, as `balance` describes.
-        """
+        """Limit the day of each spend's time. `tz` is an IANA name."""
         return PeriodicLimit(meter, max, tz=tz, measure=measure, of=of, where=where)
 
     @staticmethod
     def balance(meter: str, *, where: Where | None = None) -> Limit:
         """Limit spends to prepaid credits, which are posted as negative amounts: a maximum of 0 from the horizon on.
 
-        Readings of this meter must expire only with `headcount expire --carry`.
-
-        The service refuses a `daily` or `monthly` cap on this meter, which a purchase would lift. Put the cap on a
-        second meter that purchases leave out, and give both meters the same amount in each spend, estimate and note.
+        Readings of this meter must expire only with `headcount expire --carry`. Beside a balance, a `daily` or
+        `monthly` cap on the same meter counts only positive amounts, so a purchase does not lift the cap.
         """
         return BalanceLimit(meter, 0, where=where)
 
@@ -308,6 +303,8 @@ class LimitState:
     remaining: Decimal
     # Whether this limit refused the spend.
     exceeded: bool
+    # Whether the limit did not apply, because its `where` names another value than the reading has.
+    skipped: bool = False
 
 
 @dataclass(frozen=True)
