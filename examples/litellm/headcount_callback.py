@@ -112,11 +112,9 @@ class Call:
             call = {"team": self.team, "model": self.model, "call_type": self.call_type}
             log.warning("a call ended without usage, and is free unless LiteLLM reports it later: %s", json.dumps(call))
 
-    async def end(self, used: Amounts | None = None) -> None:
-        """Settle with `used`, or cancel. This never suspends, so no other hook can interleave."""
-        if self.reservation:
-            self.reservation.set(used or {"tokens": Decimal(0)})
-            self.reservation = None
+    async def end(self) -> None:
+        """Settle the reservation. This never suspends, so no other hook can interleave."""
+        self.reservation = None
         self.ended.set()
         await self.block.aclose()
 
@@ -224,6 +222,8 @@ class Billing(CustomLogger):  # type: ignore[misc]
         try:
             block = self._client.reserve(call.team, values, dimensions=dimensions, limits=[budget], **self._options)
             call.reservation = await call.block.enter_async_context(block)
+            # A call that ends without a report is free.
+            call.reservation.set({"tokens": 0})
         except LimitExceeded as refusal:
             left = max(refusal.limits[0].remaining, 0)
             raise HTTPException(402, f"The call may use {tokens} tokens; the monthly budget has {left} left.") from None
@@ -239,14 +239,13 @@ class Billing(CustomLogger):  # type: ignore[misc]
             await self._bill(call, call.model, used)
 
     async def _bill(self, call: Call, model: str, used: Amounts) -> None:
-        call.has_usage |= any(used.values())
-        # A reservation keeps its dimensions, so an alias or a fallback needs a new reading.
-        if call.reservation and model == call.requested_model:
-            await call.end(used)
-            return
         try:
             if any(used.values()):
-                await self._client.add_reading(call.team, uuid.uuid4(), used, dimensions={"model": model})
+                call.has_usage = True
+                if call.reservation:
+                    call.reservation.set(used, dimensions={"model": model})
+                else:
+                    await self._client.add_reading(call.team, uuid.uuid4(), used, dimensions={"model": model})
         except (HeadcountError, ValueError) as error:
             reading = {"tenant": call.team, "id": uuid.uuid4(), "values": used, "dimensions": {"model": model}}
             reading["time"] = datetime.now(timezone.utc).isoformat()

@@ -42,7 +42,7 @@ def test_repeated_ids_and_no_log_do_not_make_calls_free(gateway: Gateway, team: 
 def test_each_kind_of_call_has_one_reading(gateway: Gateway, team: str, fields: Json) -> None:
     gateway.call(team, **fields).raise_for_status()
     assert gateway.tokens(team, 1) == [30]
-    assert [it["revision"] for it in gateway.readings(team)] == [2 if "budgeted" in team else 0]
+    assert [it["revision"] for it in gateway.readings(team)] == [0]
     assert "headcount" not in gateway.provider.seen[0]
 
 
@@ -75,6 +75,7 @@ def test_only_the_attempt_that_succeeds_is_billed(gateway: Gateway, team: str, f
     gateway.call(team, **fields).raise_for_status()
     assert len(gateway.provider.seen) > 1
     (reading,) = gateway.billed(team, 1)
+    assert gateway.readings(team) == [reading]
     assert (reading["values"]["tokens"], reading["dimensions"]) == ("30", {"model": "small"})
 
 
@@ -90,17 +91,17 @@ def test_a_caller_who_leaves_before_the_first_chunk_frees_the_budget(gateway: Ga
         until(lambda: gateway.provider.seen)
     gateway.provider.released.set()
     assert sum(gateway.tokens(team, 0)) <= 30
-    assert [it["revision"] for it in gateway.readings(team)] == [2]
+    assert gateway.readings(team) == gateway.billed(team, 0)
 
 
 def test_a_budget_admits_exactly_10_of_40_concurrent_calls(gateway: Gateway) -> None:
     with ThreadPoolExecutor(40) as pool:
         calls = [pool.submit(gateway.call, "ten", "HOLD") for _ in range(40)]
         until(lambda: sum(it.done() for it in calls) + len(gateway.provider.seen) == 40)
-        reserved = [(it["revision"], it["dimensions"]) for it in gateway.readings("ten")]
+        reserved = [it["dimensions"] for it in gateway.readings("ten")]
         gateway.provider.released.set()
     assert sorted(it.result().status_code for it in calls) == [200] * 10 + [402] * 30
-    assert reserved == [(0, {"model": "small", "headcount_reserved": "true"})] * 10
+    assert [(it["model"], it["headcount_reserved"]) for it in reserved] == [("small", "true")] * 10
     assert gateway.tokens("ten", 10) == [30] * 10
 
 

@@ -68,6 +68,11 @@ def total(service: Service, team: str, meter: str = "tokens") -> str:
     return service.http.get(f"/items/{team}/meters/{meter}?from=2025-01-01").json()["total"]
 
 
+def reserved(service: Service, team: str) -> str:
+    params = {"from": "2025-01-01", "where": "headcount_reserved:true"}
+    return service.http.get(f"/items/{team}/meters/tokens", params=params).json()["total"]
+
+
 def test_a_call_is_billed_once_in_every_order_of_hooks(example: ModuleType, service: Service) -> None:
     async def break_off(billing: Any, data: Json) -> None:
         await fail(billing, {**data, **part(example)})
@@ -93,19 +98,37 @@ def test_a_request_without_a_report_frees_its_estimate_and_a_late_report_counts(
     example: ModuleType, service: Service
 ) -> None:
     async def freed() -> None:
-        while total(service, "acme") != "0":
+        while reserved(service, "acme") != "0":
             await asyncio.sleep(0.1)
 
     async def run() -> None:
         billing = example.install()
         await begin(billing, "running")
         data = await asyncio.create_task(begin(billing, "acme"))
-        assert total(service, "acme") == "4096"
+        assert reserved(service, "acme") == "4096"
         await asyncio.wait_for(freed(), WAIT_MAX_S)
-        assert total(service, "running") == "4096"
+        assert reserved(service, "running") == "4096"
         await succeed(billing, data)
         await billing.drain()
-        assert (total(service, "acme"), total(service, "running")) == ("30", "0")
+        assert (total(service, "acme"), total(service, "running"), reserved(service, "running")) == ("30", "0", "0")
+
+    asyncio.run(run())
+
+
+def test_a_fallback_settles_its_reservation_under_the_model_that_answered(
+    example: ModuleType, service: Service
+) -> None:
+    def listed() -> list[tuple[str, Json]]:
+        return [(it["id"], it["dimensions"]) for it in service.http.get("/items/acme/readings").json()["readings"]]
+
+    async def run() -> None:
+        billing = example.install()
+        data = await begin(billing, "acme")
+        [(id, _)] = listed()
+        data["metadata"][example.MODEL_KEY] = "large"
+        await succeed(billing, data)
+        await billing.drain()
+        assert listed() == [(id, {"model": "large"})]
 
     asyncio.run(run())
 
