@@ -35,7 +35,7 @@ def tenants() -> list[str]:
 
 
 def billable_meters(reading: dict[str, Any]) -> list[str]:
-    """An estimate, a carried balance and a cancelled reservation, which has only zeros, are no usage."""
+    """A list also has estimates, carried balances and cancelled spends, which have only zeros. Those are no usage."""
     dimensions = reading["dimensions"]
     is_estimate = reading["revision"] == 0 and dimensions.get("headcount_reserved") == "true"
     if is_estimate or CARRY_TAG.fullmatch(dimensions.get("carry", "")):
