@@ -146,11 +146,11 @@ def test_extracting_an_array_keeps_long_numbers_exact(shell: Shell) -> None:
 
 
 def spend_on_a_reused_connection(shell: Shell, fault: Callable[[Callable[[], object]], None]) -> Any:
-    """Sends the guide's spend once, without --retry, and returns the body that curl prints."""
-    spend = block("limits", "/spend").split(" | jq")[0].removeprefix("curl -fsS")
+    """Sends the guide's reservation once, without --retry, and returns the body that curl prints."""
+    spend = block("limits", "/reserve").split(" | jq")[0].removeprefix("curl -fsS")
     shell.proxy.faults += [lambda forward: forward(), fault]
     printed = shell.run(f"curl -sS -o /dev/null http://localhost:3000/readyz --next {spend}")
-    assert [request.path for request in shell.proxy.seen] == ["/readyz", "/spend", "/spend"]
+    assert [request.path for request in shell.proxy.seen] == ["/readyz", "/reserve", "/reserve"]
     return json.loads(printed)
 
 
