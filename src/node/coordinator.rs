@@ -72,8 +72,10 @@ pub(crate) async fn coordinator(
         let division = changes.next().await.whole();
         Some((partitions(&division, &amqp.prefix), changes))
     });
+    let sweeping = app.keep_sweeping();
     let failed = async {
         tokio::select! {
+            never = sweeping => match never {},
             reason = coordinator.fatal() => reason.into(),
             met = conflict(conflicts) => met,
             refusal = opened_cluster(&keys, &coordinator) => refusal,

@@ -89,7 +89,7 @@ pub(crate) async fn serve(
         address,
         data_dir: config.store.dir.data_dir,
     });
-    let fatal = run_until_fatal(&coordinator);
+    let fatal = run_until_fatal(&coordinator, app.keep_sweeping());
     let routes = http::routes(app);
     supervisor.spawn(Task::Dashboard, routes.record());
     let failure = server.run(routes, fatal, || coordinator.close()).await;
@@ -104,9 +104,13 @@ pub(crate) async fn serve(
     end(&supervisor, failure)
 }
 
-/// Completes partial erasures and expiries until the coordinator must stop.
-async fn run_until_fatal(coordinator: &PartitionedCoordinator) -> NodeError {
+/// Completes partial erasures and expiries, and sweeps, until the coordinator must stop.
+async fn run_until_fatal(
+    coordinator: &PartitionedCoordinator,
+    sweeping: impl Future<Output = !>,
+) -> NodeError {
     tokio::select! {
+        never = sweeping => match never {},
         reason = coordinator.fatal() => reason.into(),
         never = coordinator.keep_completing_deletions() => match never {},
     }

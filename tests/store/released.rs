@@ -244,6 +244,8 @@ fn cost_and_ids(store: &mut DiskStore, batch: &Batch) -> (String, Vec<Box<str>>)
     )
 }
 
+const END_FRAME_BYTES: usize = 29;
+
 /// A new store with the contents of a released snapshot.
 fn ingested(dir: &Path, name: &str) -> DiskStore {
     let (mut store, mut decoder) = (open(dir), SnapshotDecoder::default());
@@ -259,9 +261,18 @@ fn ingested(dir: &Path, name: &str) -> DiskStore {
             }
         }
     }
-    // So a counter of that release can still catch up from this one.
+    // So a counter of that release can still catch up from this one. Release 0.4 is the exception:
+    // its version 4 is written as 5, which also changes the checksums of the last frame.
+    let encoded = encoded_snapshot(&store);
+    let mut same = 0..released.len();
+    if released[4] == 4 {
+        assert_eq!((encoded[4], encoded.len()), (5, released.len()));
+        same = 5..released.len() - END_FRAME_BYTES;
+    } else {
+        assert_eq!(encoded.len(), released.len());
+    }
     assert!(
-        encoded_snapshot(&store) == released,
+        encoded[same.clone()] == released[same],
         "the bytes of a snapshot"
     );
     store

@@ -141,6 +141,12 @@ impl App {
         async move { spends.close().await }
     }
 
+    /// Returns a future that releases the estimates of reservations as they become overdue.
+    pub fn keep_sweeping(&self) -> impl Future<Output = !> + Send + use<> {
+        let spends = Arc::clone(&self.spends);
+        async move { spends.keep_sweeping().await }
+    }
+
     /// Sets the note on a guarantee that the queue type does not provide; `/counters` reports it.
     pub fn with_caveat(self, caveat: Option<&'static str>) -> Self {
         Self { caveat, ..self }

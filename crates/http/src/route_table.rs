@@ -26,6 +26,7 @@ pub(crate) enum Fast {
     Events,
     Readings,
     Spend,
+    Reserve,
     Count,
 }
 

@@ -8,7 +8,7 @@
 //! | field | bytes |
 //! |---|---|
 //! | magic `HCB` | 3 |
-//! | format version, 1 to 7 | 1 |
+//! | format version, 1 to 8 | 1 |
 //! | partition, always 0 | 2 |
 //! | epoch | 16 |
 //! | sequence, 1 to 2^64 - 2 | 8 |
@@ -34,14 +34,15 @@
 //! A batch has the lowest version that can express it, because a counter of an earlier release
 //! halts at a batch that it cannot decode: version 2 only for kind 3, version 3 only with events,
 //! version 4 only with voids or marks, version 5 only with readings, version 6 only with
-//! [extended](headcount_model::GroupName::is_extended) ones, version 7 only with a horizon. Each
+//! [extended](headcount_model::GroupName::is_extended) ones, version 7 only with a horizon,
+//! version 8 only with [provisional](headcount_model::GroupName::is_provisional) versions. Each
 //! of these is a hash in a [group of its kind](headcount_model::GroupName).
 
 use thiserror::Error;
 
 use headcount_model::{
     Fields, GroupKind, ITEM_HASH_BYTES, ItemHash, ItemHashes, Malformed, OtherPartition,
-    SolePartition, TenantItems, first_kind, has_extended, has_readings,
+    SolePartition, TenantItems, first_kind, has_extended, has_provisional, has_readings,
 };
 use headcount_replication::{
     Acceptance, Batch, BatchId, Completes, CounterName, Epoch, LOSSES_PER_RECORD_MAX, LossId,
@@ -72,8 +73,11 @@ pub const VERSION_EXTENDED: u8 = 6;
 /// The format version of batches with a horizon.
 pub const VERSION_HORIZON: u8 = 7;
 
+/// The format version of batches with the estimates or the releases of reservations.
+pub const VERSION_RESERVATIONS: u8 = 8;
+
 /// The newest format version that this release decodes.
-pub const VERSION_READ_MAX: u8 = VERSION_HORIZON;
+pub const VERSION_READ_MAX: u8 = VERSION_RESERVATIONS;
 
 /// The kinds of the part after the tenants.
 const KIND_NOTHING: u8 = 0;
@@ -182,6 +186,7 @@ fn version_for(items: &[TenantItems], acceptance: Option<&Acceptance>) -> u8 {
 pub fn version_to_agree(items: &[TenantItems]) -> Option<u8> {
     match first_kind(items) {
         GroupKind::Ids => None,
+        _ if has_provisional(items) => Some(VERSION_RESERVATIONS),
         GroupKind::Horizon => Some(VERSION_HORIZON),
         _ if has_extended(items) => Some(VERSION_EXTENDED),
         GroupKind::ReadingIds | GroupKind::Readings => Some(VERSION_READINGS),
@@ -376,13 +381,18 @@ mod tests {
 
     use super::*;
     use headcount_model::{
-        GroupName, GroupedItems, Horizon, Partitioning, Quarter, TenantName, item_count,
+        GroupName, GroupedItems, Horizon, Partitioning, Quarter, TenantName, Version, item_count,
     };
     use headcount_replication::{COMPLETED_PER_RECORD_MAX, SEQUENCE_MAX};
 
     /// Valid sequences, including the extremes.
     fn sequences() -> impl Strategy<Value = u64> {
         prop_oneof![Just(1), Just(SEQUENCE_MAX), 1..=SEQUENCE_MAX]
+    }
+
+    fn estimate() -> Version {
+        let reading = Version::new((0, 5), &mut [("m", 1.into())], &mut [("d", "x")]);
+        reading.and_then(|it| it.as_estimate(7)).expect("valid")
     }
 
     fn batches() -> impl Strategy<Value = Batch> {
@@ -399,6 +409,8 @@ mod tests {
                 None if kind == 0 => GroupName::of_mark(tenant.tenant()),
                 None if kind == 1 => tenant.voids(),
                 None if kind == 2 => GroupName::of_horizon(Horizon::at_ms(1 << 40)),
+                None if kind == 3 => GroupName::of_readings(tenant.tenant(), &estimate()),
+                None if kind == 4 => GroupName::of_readings(tenant.tenant(), &estimate().release()),
                 None => tenant.into(),
             },
             hashes: hashes.into(),
@@ -418,6 +430,7 @@ mod tests {
     /// The first version that has all kinds of these groups.
     fn first_version(groups: &[TenantItems]) -> u8 {
         let versions = groups.iter().map(|group| match group.tenant.kind() {
+            GroupKind::Readings if group.tenant.is_provisional() => 8,
             GroupKind::Horizon => 7,
             GroupKind::Mark | GroupKind::Voids => 4,
             GroupKind::Readings if group.tenant.is_extended() => 6,

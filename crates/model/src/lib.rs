@@ -38,6 +38,8 @@ pub use reading::meters::*;
 pub use reading::misses::*;
 pub use reading::page::*;
 pub use reading::question::*;
+pub use reading::reservation::*;
+pub use reading::subset::*;
 pub use reading::totals::*;
 pub use reading::versions::*;
 pub use reading::*;

@@ -30,7 +30,7 @@ use crate::{FieldNames, Items, Mapping, Reason};
 use headcount_calendar::parse_time_us;
 use headcount_model::{
     CheckedTenant, DIMENSIONS_MAX, REVISION_MAX, ReadingError, ReadingGrouper, VALUES_MAX,
-    VersionDraft,
+    VersionDraft, normalize_marks,
 };
 
 /// The greatest [weight](ReadingGrouper::weight) of the readings of a body.
@@ -235,6 +235,8 @@ impl ReadingRules<'_> {
             faults.of_field(place, "time", &why);
             return None;
         }
+        let are_zeros = || amounts.iter().all(|(_, amount)| amount.is_zero());
+        normalize_marks(revision, are_zeros, &mut texts);
         let rank = (revision, time_ms.unwrap_or(self.now_ms));
         let error = &match VersionDraft::new(rank, &mut amounts, &mut texts) {
             Ok(version) => return Some(keep(&version)),

@@ -416,7 +416,7 @@ impl Store for MemoryStore {
         let mut committed = self.shared.committed.write();
         let mut items = self.shared.items.write();
         for (group, hashes) in &ingest {
-            committed.has_extended |= group.is_extended();
+            committed.has_provisional |= group.is_provisional();
             match group.kind() {
                 GroupKind::Readings => hashes
                     .iter()

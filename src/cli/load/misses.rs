@@ -13,7 +13,7 @@ use headcount_calendar::{Numbers, parse_instant_ms};
 use headcount_client::{Client, MeterValue, Misses, Options, ReadingLookup};
 use headcount_import::Reading;
 use headcount_model::plural::counted;
-use headcount_model::{Horizon, Version, Versions};
+use headcount_model::{Horizon, Version, Versions, is_mark};
 use indicatif::HumanCount;
 use serde::{Serialize, Serializer};
 
@@ -49,8 +49,10 @@ impl Row {
         );
         if let Ok(version) =
             Version::new(rank, &mut Vec::from_iter(values(reading)), &mut dimensions)
+            // An exported estimate is meant to lose to its settlement.
+            && !version.is_provisional()
         {
-            self.versions.add(&version, |_, _, _| {});
+            self.versions.add(&version);
         }
     }
 
@@ -105,9 +107,14 @@ fn is_same(meter: &str, own: &Version, stored: &MeterValue) -> bool {
         .dimensions
         .iter()
         .map(|(name, text)| (&**name, &**text));
+    // The service drops the marks of a correction.
+    let is_own = |(name, _): &(&str, &str)| own.revision == 0 || !is_mark(name);
     own.value(meter)
         .is_some_and(|amount| amount.to_string() == stored.value)
-        && own.dimensions().eq(dimensions)
+        && own
+            .dimensions()
+            .filter(is_own)
+            .eq(dimensions.filter(is_own))
         && time.is_ok_and(|time_ms| time_ms.unsigned_abs().abs_diff(own.time_ms) < OTHER_TIME_MS)
 }
 

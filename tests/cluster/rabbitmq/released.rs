@@ -101,7 +101,7 @@ async fn a_counter_of_0_11_resumes_with_its_queued_batches_and_a_pledged_spend()
         ("acme", "&where=headcount_reserved:true", "4000"),
         ("umbrella", "&where=headcount_reserved:true", "2000"),
         // Two estimates are in the counter's journal, and their settlements in the queue.
-        ("umbrella", "", "3550"),
+        ("umbrella", "", "1550"),
         // Only the journal of the spend lock has this reading.
         ("wayne", "", "7"),
     ] {
@@ -136,7 +136,7 @@ async fn resume_and_spend(release: &str) -> Cluster {
     let period = format!("from=2025-05-02&to=2025-06-01&after={}", after.trim());
     for (tenant, meter, total) in [
         ("acme", "cost", "38.25"),
-        ("acme", "tokens", "9500"),
+        ("acme", "tokens", "5500"),
         ("busy", "tokens", "1033642"),
         ("hooli", "credits", "-80"),
     ] {

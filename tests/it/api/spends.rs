@@ -14,7 +14,7 @@ use headcount_testkit::small_disk::SmallDisk;
 use headcount_testkit::wait;
 
 /// `object` with the fields of `changes`.
-fn with(mut object: Value, changes: Value) -> Value {
+pub(super) fn with(mut object: Value, changes: Value) -> Value {
     for (name, value) in changes.as_object().expect("an object") {
         object[name] = value.clone();
     }
@@ -144,7 +144,11 @@ async fn an_invalid_spend_names_its_fault_and_stores_nothing() {
         (second(json!({"max": null})), "/limits/1", "max"),
         (second(json!({"form": "2025-05-01"})), "/limits/1", "form"),
         (json!({"limits": [["tokens", 9]]}), "/limits/0", "object"),
-        (json!({"limits": []}), "/limits", "1 to 4"),
+        (
+            json!({"limits": vec![limit(9); 17]}),
+            "/limits",
+            "at most 16",
+        ),
         (json!({"time": null}), "/time", "time"),
         (json!({"revision": 1}), "", "revision"),
         (

@@ -29,9 +29,9 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
     let mut request = node.request(method.clone(), path);
     if path == "/readings" {
         request = request.json(&json!({"id": "5", "tenant": "eu-1", "values": {"m": 1}}));
-    } else if path == "/spend" {
+    } else if matches!(path, "/spend" | "/reserve") {
         request = request.json(&json!({
-            "id": "6", "tenant": "eu-1", "time": 1_746_057_600, "values": {"m": 1},
+            "id": path, "tenant": "eu-1", "time": 1_746_057_600, "values": {"m": 1},
             "limits": [{"meter": "m", "max": 9}],
         }));
     } else if path == "/voids/look-up" {
@@ -49,11 +49,12 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
 
 /// What each route answers without a key, and with the keys of [`make_keys`]: `.` is a success, `k`
 /// is 401, `s` is 403.
-const ANSWERS: [(&str, &str, &str); 61] = [
+const ANSWERS: [(&str, &str, &str); 62] = [
     ("POST", "/voids/look-up", "kkkks.s..s"),
     ("POST", "/readings/voids/look-up", "kkkks.s..s"),
     ("POST", "/items", "kkkk.ss..s"),
     ("POST", "/spend", "kkkksss..s"),
+    ("POST", "/reserve", "kkkksss..s"),
     ("POST", "/events", "kkkk.ss..s"),
     ("GET", "/items/eu-1/count", "kkkks.s..s"),
     ("GET", "/items/eu-1/ids/5", "kkkks.s..s"),

@@ -50,7 +50,7 @@ const SOURCES: [(&str, Moment); 3] = [
 
 /// A tenant, a meter, a query, and its total from the horizon on at each [`Moment`].
 const TOTALS: [(&str, &str, &str, [&str; 2]); 15] = [
-    ("acme", "tokens", "", ["8600", "9500"]),
+    ("acme", "tokens", "", ["4600", "5500"]),
     (
         "acme",
         "tokens",

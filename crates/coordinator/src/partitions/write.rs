@@ -66,7 +66,7 @@ impl PartitionedCoordinator {
     }
 
     /// Like [`Self::write`], without pacing.
-    pub(super) async fn write_at_once(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
+    pub(crate) async fn write_at_once(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
         self.write_within(Submitter::Unknown, items, self.accept_timeout(), None)
             .await
     }
@@ -174,7 +174,7 @@ impl PartitionedCoordinator {
 
     /// Checks that all partitions may carry batches of this format, so that whether a post is
     /// rejected does not depend on its ids.
-    pub(super) fn check_format(&self, version: u8) -> Result<(), WriteError> {
+    pub(crate) fn check_format(&self, version: u8) -> Result<(), WriteError> {
         let mut writers = self.parts.iter().map(|part| &part.inner.writer);
         writers.try_for_each(|writer| writer.admission.lock().check_format(version))
     }

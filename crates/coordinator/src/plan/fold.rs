@@ -246,6 +246,7 @@ mod tests {
             instants_ms: Vec::new(),
             by: by.iter().map(|name| (*name).to_owned()).collect(),
             filter: BTreeMap::new(),
+            subset: headcount_model::Subset::All,
             after: None,
             limits: (1, 1),
             top: None,

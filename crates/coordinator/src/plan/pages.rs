@@ -224,6 +224,7 @@ mod tests {
             instants_ms: Vec::new(),
             by: vec!["user".to_owned()],
             filter: Default::default(),
+            subset: headcount_model::Subset::All,
             after: None,
             limits: (1_000, 10_000),
             top: None,

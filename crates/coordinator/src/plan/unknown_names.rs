@@ -8,9 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::planner::Planner;
 use crate::{Consistency, Read, ReadOptions};
-use headcount_model::{
-    MeterAnswer, MeterPage, MeterPageQuery, MeterQuestion, RESERVED_DIMENSION, TenantSpan,
-};
+use headcount_model::{MeterAnswer, MeterPage, MeterPageQuery, MeterQuestion, TenantSpan, is_mark};
 use headcount_rpc::sizes::has_many_names;
 use headcount_runtime::workers::off_workers_if;
 
@@ -39,7 +37,7 @@ fn shows_all_names(asked: &MeterPageQuery, page: &MeterPage) -> bool {
         let mut groups = tenants().flat_map(|cells| cells.groups.iter());
         groups.any(|(key, _)| key.split('\0').nth(at).is_some_and(|text| !text.is_empty()))
     };
-    let mut filters = (asked.filter.iter()).filter(|(name, _)| *name != RESERVED_DIMENSION);
+    let mut filters = (asked.filter.iter()).filter(|(name, _)| !is_mark(name));
     !page.tenants.is_empty()
         && (asked.distinct.is_none() || has_readings())
         && (0..asked.by.len()).all(is_grouped)
@@ -66,8 +64,8 @@ fn suggest<'n>(warning: String, name: &str, known: impl Iterator<Item = &'n Stri
 fn dimensions_of(asked: &MeterPageQuery) -> BTreeSet<&String> {
     let counted = asked.distinct.as_ref().map(|of| &of.name);
     let names = asked.by.iter().chain(asked.filter.keys()).chain(counted);
-    // Usage displays filter by this dimension whether or not a meter has it, so it is no typo.
-    names.filter(|name| *name != RESERVED_DIMENSION).collect()
+    // A meter has the marks only while it has open estimates, so they are no typos.
+    names.filter(|name| !is_mark(name)).collect()
 }
 
 /// Whether building the warnings and freeing the names may take too long for a worker.
@@ -167,6 +165,7 @@ mod tests {
             filter: filters
                 .map(|name| (name, ["x".to_owned()].into()))
                 .collect(),
+            subset: headcount_model::Subset::All,
             after: None,
             limits: (1, 1),
             top: None,

@@ -54,8 +54,13 @@ impl Backend for PartitionedCoordinator {
         key: Option<&str>,
         question: MeterQuestion,
     ) -> Result<Read<MeterAnswer>, PlanError> {
-        // A single node needs no barrier, and in a cluster the turn began with one.
-        let options = ReadOptions::new(Consistency::CaughtUp, READ_TIMEOUT);
+        let consistency = match question {
+            // The first question of a sweep takes the barrier for its others.
+            MeterQuestion::Reserving(..) => Consistency::Session,
+            // A single node needs no barrier, and in a cluster the turn began with one.
+            _ => Consistency::CaughtUp,
+        };
+        let options = ReadOptions::new(consistency, READ_TIMEOUT);
         let planner = Planner::new(self, key);
         match question.page() {
             // Boxed, so that this rare path does not enlarge the future.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::limit::{Limit, Spend};
 use headcount_model::{
-    Decimal, ExpiredRevisions, ItemHash, Scope, Version, VersionParts, Versions,
+    Decimal, ExpiredRevisions, Horizon, ItemHash, Scope, Version, VersionParts, Versions,
 };
 use headcount_rpc::messages::{LimitMeasure, Verdict};
 
@@ -54,6 +54,8 @@ pub(super) fn scopes_of(spends: &[&Spend]) -> BTreeSet<Arc<Scope>> {
 pub(super) struct State {
     /// Has all [`scopes_of`] the turn's spends.
     pub(super) totals: BTreeMap<Arc<Scope>, Decimal>,
+    /// The horizon of the commit that was read.
+    pub(super) horizon: Horizon,
     /// By id and meter, the version that counts, or a void.
     counting: BTreeMap<(ItemHash, String), Version>,
 }
@@ -100,9 +102,9 @@ impl State {
         let sent = spend.version.parts();
         let same = self.counting(spend).filter(|(meter, stored)| {
             let stored = stored.parts();
-            stored.revision == 0
+            stored.precedence() == sent.precedence()
                 && stored.value(meter) == sent.value(meter)
-                && stored.dimensions().eq(sent.dimensions())
+                && stored.dimensions_as_sent().eq(sent.dimensions_as_sent())
         });
         same.count() == spend.version.meters().count()
     }

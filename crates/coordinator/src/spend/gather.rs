@@ -166,6 +166,7 @@ async fn ask(
     let asked = TotalsOf::new(tenant.clone(), scopes.iter().cloned().collect(), ids);
     let answer = read_exactly(reader, MeterQuestion::Totals(Arc::new(asked))).await?;
     let mut answered = Answered::default();
+    answered.state.horizon = answer.horizon;
     for (at, scope) in scopes.iter().cloned().enumerate() {
         match answer.totals.get(at) {
             Some(&Some(total)) => _ = answered.state.totals.insert(scope, total),

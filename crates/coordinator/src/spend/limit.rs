@@ -4,7 +4,9 @@
 
 use std::sync::Arc;
 
-use headcount_model::{Decimal, ItemHash, LimitMeasure, Quarter, Scope, TenantName, Version};
+use headcount_model::{
+    Decimal, Horizon, ItemHash, LimitMeasure, Quarter, Scope, Subset, TenantName, Version,
+};
 
 /// The most spends of one tenant that wait for a turn.
 pub(super) const WAITING_MAX: usize = 1_024;
@@ -38,22 +40,24 @@ impl Limit {
         Self { scope, max }
     }
 
-    /// Whether `other` is a balance whose purchases also lower the total of this cap. A balance is
-    /// a sum without an end that must not rise above 0.
-    pub fn is_lifted_by(&self, other: &Self) -> bool {
-        let (cap, balance, zero) = (&self.scope, &other.scope, Decimal::default());
-        let is_balance = other.max <= zero && balance.bounds_ms[1] >= Quarter::LAST.start_ms();
-        let are_sums = cap.measure == LimitMeasure::Sum && balance.measure == LimitMeasure::Sum;
-        let matches_purchases = || {
-            let of_balance = |name| balance.filter.get(name);
-            (cap.filter.iter())
-                .all(|(name, all)| of_balance(name).is_some_and(|it| it.is_subset(all)))
-        };
-        is_balance
-            && self.max > zero
-            && are_sums
+    /// Whether this is a sum without a period. After an expiry it begins at the `horizon`, and a
+    /// sum that must not rise above 0 is a balance wherever it begins.
+    fn is_balance(&self, horizon: Horizon) -> bool {
+        let [from_ms, to_ms] = self.scope.bounds_ms;
+        self.scope.measure == LimitMeasure::Sum
+            && to_ms >= Quarter::LAST.start_ms()
+            && (from_ms <= horizon.ms() || self.max <= Decimal::ZERO)
+    }
+
+    /// Whether this is a cap that the purchases for the balance `other` must not lift.
+    fn is_cap_beside(&self, other: &Self, horizon: Horizon) -> bool {
+        let (cap, balance) = (&self.scope, &other.scope);
+        // Of two sums of the same readings, the greater maximum could otherwise never be reached.
+        let is_lifetime_cap = || cap.filter == balance.filter && self.max > other.max;
+        cap.measure == LimitMeasure::Sum
             && cap.meter == balance.meter
-            && matches_purchases()
+            && other.is_balance(horizon)
+            && (!self.is_balance(horizon) || is_lifetime_cap())
     }
 }
 
@@ -69,7 +73,8 @@ pub struct Spend {
 }
 
 impl Spend {
-    /// `version` must have revision 0. A limit in which it does not count never refuses it.
+    /// `version` must have revision 0, and may be an estimate. A limit in which it does not count
+    /// never refuses it.
     pub fn new(tenant: TenantName, id: String, version: Version, limits: Vec<Limit>) -> Self {
         let hash = ItemHash::of_id(&id);
         Self {
@@ -91,6 +96,33 @@ impl Spend {
     /// The tenant.
     pub fn tenant(&self) -> &TenantName {
         &self.tenant
+    }
+
+    /// For each limit, whether it is about other readings, and so never refuses the spend.
+    pub fn skipped_limits(&self) -> Vec<bool> {
+        let reading = self.version.parts();
+        let limits = self.limits.iter();
+        limits.map(|it| it.scope.check(reading).is_err()).collect()
+    }
+
+    /// Lets each cap beside a balance count only positive amounts, and the other limits all
+    /// amounts. Returns whether a limit has changed.
+    pub(super) fn mark_caps(&mut self, horizon: Horizon) -> bool {
+        let mut has_changed = false;
+        for at in 0..self.limits.len() {
+            let limit = &self.limits[at];
+            let is_cap = (self.limits.iter()).any(|other| limit.is_cap_beside(other, horizon));
+            let subset = if is_cap {
+                Subset::Positive
+            } else {
+                Subset::All
+            };
+            if limit.scope.subset != subset {
+                Arc::make_mut(&mut self.limits[at].scope).subset = subset;
+                has_changed = true;
+            }
+        }
+        has_changed
     }
 
     /// The approximate memory of the spend while it waits.

@@ -6,7 +6,8 @@
 //!
 //! Spends wait in `queues`. A `turn` takes a tenant's oldest spends, lets `gather` read their ids
 //! and totals, lets `decide` go through them in order, and appends the admitted readings. In a
-//! cluster, turns need the `lock`, and `routing` brings spends to its holder.
+//! cluster, turns need the `lock`, and `routing` brings spends to its holder. A reservation is
+//! a spend of an estimate, which a `sweep` releases once it is overdue.
 
 mod backend;
 mod decide;
@@ -19,6 +20,7 @@ mod queues;
 mod reads;
 mod rounds;
 mod routing;
+mod sweep;
 #[cfg(test)]
 pub(crate) mod tests;
 mod turn;

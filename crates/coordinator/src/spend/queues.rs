@@ -20,14 +20,17 @@ use super::backend::{Backend, Spender};
 use super::decide::Decision;
 use super::gather::{Gathered, TurnReader, gather};
 use super::limit::{Spend, TURN_SPENDS_MAX, WAITING_BYTES_MAX, WAITING_MAX};
-use super::lock::{Cluster, Holder, Lock};
+use super::lock::{Cluster, Holder, Lock, LockedTurn};
 use super::outbound::Outbound;
+use super::sweep::{Sweeper, release_overdue};
 use super::turn::{self, Decided, SpendError};
 use crate::write::admission::{Submitter, Ticket};
 use crate::{PartitionedCoordinator, Sender, WriteError};
-use headcount_model::TenantName;
+use headcount_log::wire::VERSION_RESERVATIONS;
+use headcount_model::{GroupedItems, Horizon, TenantName, TenantSpan};
 use headcount_replication::Token;
 use headcount_rpc::SpendForwarder;
+use headcount_rpc::messages::Verdict;
 
 /// How long a shutdown waits for the last turns, and how often it looks.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,6 +47,14 @@ struct Waiting {
     done: oneshot::Sender<Outcome>,
 }
 
+/// The decisions of a turn, before its readings are appended.
+struct Draft<'c> {
+    /// `None` on a single node.
+    tenure: Option<LockedTurn<'c>>,
+    decisions: Vec<Decision>,
+    items: GroupedItems,
+}
+
 /// Decides the spends of all tenants.
 pub struct Spends<B = PartitionedCoordinator> {
     pub(super) backend: B,
@@ -52,6 +63,9 @@ pub struct Spends<B = PartitionedCoordinator> {
     /// process.
     has_log_ended: AtomicBool,
     is_closed: AtomicBool,
+    /// The horizon that the last turn has read.
+    horizon: Mutex<Horizon>,
+    sweeper: Sweeper,
     pub(super) cluster: Option<Cluster>,
     pub(super) outbound: Outbound,
 }
@@ -64,6 +78,8 @@ impl<B: Backend> Spends<B> {
             queues: Mutex::default(),
             has_log_ended: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
+            horizon: Mutex::default(),
+            sweeper: Sweeper::default(),
             cluster: None,
             outbound: Outbound::default(),
         }
@@ -80,6 +96,15 @@ impl<B: Backend> Spends<B> {
 
     pub(super) fn lock(&self) -> Option<&dyn Lock> {
         self.cluster.as_ref().map(|cluster| &*cluster.lock)
+    }
+
+    fn tenure(&self) -> Option<u64> {
+        self.lock()?.tenure()
+    }
+
+    /// Releases the estimates of all tenants as they become overdue.
+    pub async fn keep_sweeping(&self) -> ! {
+        self.sweeper.run(&self.backend, || self.tenure()).await
     }
 
     /// The coordinator that decides the cluster's spends, as far as this process knows.
@@ -126,6 +151,7 @@ impl<B: Backend> Spends<B> {
         if self.is_closed() {
             return Err(SpendError::not_holder());
         }
+        self.check_format(&spend)?;
         let bytes = spend.bytes();
         let (ticket, timeout) = admit(self.backend.coordinator(), spender.sender, &spend, bytes)
             .map_err(SpendError::Write)?;
@@ -142,6 +168,19 @@ impl<B: Backend> Spends<B> {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) | Err(_) => Err(SpendError::Write(WriteError::TimedOut)),
         }
+    }
+
+    /// Rejects a reservation until all nodes know estimates. A holder of release 0.11 would store
+    /// one as a reading, and here it would fail the other spends of its turn.
+    pub(super) fn check_format(&self, spend: &Spend) -> Result<(), SpendError> {
+        if !spend.version.is_provisional() {
+            return Ok(());
+        }
+        let agreed = self
+            .backend
+            .coordinator()
+            .check_format(VERSION_RESERVATIONS);
+        agreed.map_err(SpendError::Write)
     }
 
     fn enqueue(self: &Arc<Self>, waiting: Waiting) -> Result<(), WriteError> {
@@ -206,9 +245,7 @@ impl<B: Backend> Spends<B> {
         later
     }
 
-    /// Returns durable decisions about `turn`, or an error for all of its spends. First moves the
-    /// spends that need too many reads to `later`, and answers and removes the spends with a limit
-    /// that cannot be read.
+    /// Returns durable decisions about `turn`, or an error for all of its spends.
     async fn decide(
         &self,
         tenant: &TenantName,
@@ -218,20 +255,54 @@ impl<B: Backend> Spends<B> {
         if self.has_log_ended.load(Ordering::Acquire) {
             return Err(SpendError::Write(WriteError::Closed));
         }
+        let may_have_overdue = self.sweeper.is_due(self.tenure());
+        let mut draft = self.draft(tenant, turn, later).await?;
+        let mut verdicts = draft.decisions.iter().map(|decision| decision.verdict);
+        if may_have_overdue && verdicts.any(|verdict| verdict == Verdict::Refused) {
+            // An overdue estimate must refuse nothing, even if the sweep is behind.
+            drop(draft);
+            let own = TenantSpan::One(tenant.clone());
+            let key = turn[0].spender.key.as_deref();
+            release_overdue(&self.backend, key, own).boxed().await?;
+            draft = self.draft(tenant, turn, later).boxed().await?;
+        }
+        for waiting in &mut *turn {
+            waiting.ticket = None;
+        }
+        let readings = draft.items.iter().filter_map(|it| it.tenant.parts());
+        let deadline_ms = readings.filter_map(|it| it.release_at_ms()).min();
+        let sender = turn[0].spender.sender;
+        let write = |items| self.backend.coordinator().write_turn(sender, items);
+        let written = match draft.tenure {
+            Some(tenure) => tenure.append(write, tenant, draft.items).boxed().await,
+            None => Ok(write(draft.items).await),
+        };
+        deadline_ms.inspect(|deadline_ms| self.sweeper.note_deadline(*deadline_ms));
+        if written == Ok(Err(WriteError::LogEnded)) {
+            self.has_log_ended.store(true, Ordering::Release);
+        }
+        let token = written?.map_err(SpendError::Write)?.token;
+        Ok((draft.decisions, token))
+    }
+
+    /// Decides `turn` without appending anything. First moves the spends that need too many reads
+    /// to `later`, and answers and removes the spends with a limit that cannot be read.
+    async fn draft(
+        &self,
+        tenant: &TenantName,
+        turn: &mut Vec<Waiting>,
+        later: &mut Vec<Waiting>,
+    ) -> Result<Draft<'_>, SpendError> {
         let tenure = match &self.cluster {
             // Boxed, because it would enlarge the turns of a single node.
             Some(cluster) => Some(cluster.begin_turn().boxed().await?),
             None => None,
         };
-        let reader = TurnReader {
-            backend: &self.backend,
-            key: turn[0].spender.key.as_deref(),
-        };
         let Gathered {
             taken,
             state,
             unreadable,
-        } = gather(&reader, tenant, &spends_of(turn)).await?;
+        } = self.gather(tenant, turn).await?;
         later.splice(..0, turn.drain(taken..));
         for at in (0..turn.len()).rev() {
             match unreadable.error_of(&turn[at].spend) {
@@ -241,20 +312,41 @@ impl<B: Backend> Spends<B> {
             }
         }
         let (decisions, items) = turn::decide(state, &spends_of(turn));
-        for waiting in &mut *turn {
-            waiting.ticket = None;
-        }
-        let sender = turn[0].spender.sender;
-        let write = |items| self.backend.coordinator().write_turn(sender, items);
-        let written = match tenure {
-            Some(tenure) => tenure.append(write, tenant, items).boxed().await?,
-            None => write(items).await,
+        Ok(Draft {
+            tenure,
+            decisions,
+            items,
+        })
+    }
+
+    /// Reads the totals of a turn. Which limits are caps depends on the horizon, which only the
+    /// read shows, so the first turn after an expiry may read twice.
+    async fn gather(
+        &self,
+        tenant: &TenantName,
+        turn: &mut [Waiting],
+    ) -> Result<Gathered, SpendError> {
+        let mark_caps = |turn: &mut [Waiting], horizon| {
+            let changed = turn.iter_mut().map(|it| it.spend.mark_caps(horizon));
+            changed.fold(false, |any, has_changed| any | has_changed)
         };
-        if written == Err(WriteError::LogEnded) {
-            self.has_log_ended.store(true, Ordering::Release);
+        let mut horizon = *self.horizon.lock();
+        mark_caps(turn, horizon);
+        loop {
+            let reader = TurnReader {
+                backend: &self.backend,
+                key: turn[0].spender.key.as_deref(),
+            };
+            let gathered = gather(&reader, tenant, &spends_of(turn)).await?;
+            if gathered.state.horizon == horizon {
+                return Ok(gathered);
+            }
+            horizon = gathered.state.horizon;
+            *self.horizon.lock() = horizon;
+            if !mark_caps(turn, horizon) {
+                return Ok(gathered);
+            }
         }
-        let token = written.map_err(SpendError::Write)?.token;
-        Ok((decisions, token))
     }
 
     /// The number of tenants that have a queue.

@@ -75,7 +75,7 @@ impl TotalsRead {
             measure,
             bounds_ms,
             mut filter,
-            ..
+            subset,
         } = self.shared.clone();
         filter.extend(
             self.by
@@ -98,6 +98,7 @@ impl TotalsRead {
             instants_ms: bounds_ms.into(),
             by: self.by.iter().cloned().collect(),
             filter,
+            subset,
             after: None,
             limits: (1, self.scopes.len()),
             top: None,

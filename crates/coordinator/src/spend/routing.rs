@@ -45,6 +45,7 @@ impl<B: Backend> Spends<B> {
         if let Some(cluster) = &self.cluster
             && cluster.lock.tenure().is_none()
         {
+            self.check_format(&spend)?;
             let bytes = spend.bytes();
             let place = self.outbound.enter(spend.tenant(), bytes);
             let place = place.map_err(SpendError::Write)?;

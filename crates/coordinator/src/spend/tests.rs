@@ -179,6 +179,14 @@ impl Backend for Modelled {
         question: MeterQuestion,
     ) -> Result<Read<MeterAnswer>, PlanError> {
         let (mut stored, mut value) = (self.store.0.lock(), MeterAnswer::default());
+        if let MeterQuestion::Reserving(..) = question {
+            // The model has no estimates.
+            return Ok(Read {
+                value,
+                exact: true,
+                missing: Vec::new(),
+            });
+        }
         let reads = stored.reads;
         if let Some((_, late)) = stored.late.take_if(|(after, _)| *after == reads) {
             stored.readings.extend(late);

@@ -187,6 +187,7 @@ pub(super) fn meter_query(aggregate: Aggregate) -> MeterQuery {
         instants_ms: Vec::new(),
         by: Vec::new(),
         filter: [].into(),
+        subset: headcount_model::Subset::All,
         after: None,
         limits: (1, 1),
         top: None,

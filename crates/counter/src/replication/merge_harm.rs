@@ -313,9 +313,19 @@ impl MergeHarm {
             let (mut held, mut is_displaced) = (live.versions_of(&id).await?, false);
             let horizon = own.horizon.max(live.horizon);
             for version in versions.all() {
-                held.add(version, |_, rival, sign| {
-                    is_displaced |= sign < 0 && !are_same_stub(version, rival, horizon);
-                });
+                // A settlement or a release of a live estimate harms nothing.
+                let is_displaced_by = |rival: &Version| {
+                    version < rival
+                        && !rival.is_provisional()
+                        && !are_same_stub(version, rival, horizon)
+                };
+                let mut rivals = version.meters().filter_map(|meter| held.in_meter(meter));
+                is_displaced |= rivals.any(is_displaced_by)
+                    || version.is_void()
+                        && held
+                            .counting()
+                            .any(|(_, rival)| !are_same_stub(version, rival, horizon));
+                held.add(version);
             }
             if is_displaced && !live.erased.contains(id.0.as_str()) {
                 let harm = if versions.is_void() {

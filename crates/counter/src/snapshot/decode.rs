@@ -10,7 +10,7 @@ use super::encode::checksum;
 use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
     POSITION_BYTES_MAX, PREAMBLE_BYTES, Part, RANGES_MAX, SnapshotError, VERSION, VERSION_DATED,
-    VERSION_DELETIONS, VERSION_EXTENDED, VERSION_HORIZON, VERSION_READINGS,
+    VERSION_DELETIONS, VERSION_EXTENDED, VERSION_HORIZON, VERSION_READINGS, VERSION_RESERVATIONS,
 };
 use headcount_model::{Fields, GroupKind, GroupName, ItemHash, SolePartition};
 use headcount_replication::{Epoch, EpochPosition, Position, Sequence, Sequences};
@@ -167,7 +167,7 @@ impl SnapshotDecoder {
         };
         let mut fields = Fields(&preamble[MAGIC.len()..]);
         self.version = u32::from_le_bytes(fields.take()?);
-        if !(VERSION..=VERSION_HORIZON).contains(&self.version) {
+        if !(VERSION..=VERSION_RESERVATIONS).contains(&self.version) {
             return Err(SnapshotError::Version(self.version));
         }
         self.all.update(preamble);
@@ -231,6 +231,9 @@ impl SnapshotDecoder {
                     (VERSION_DELETIONS, "only version 3 has voids and marks")
                 }
                 GroupKind::Sightings => (VERSION_DATED, "version 1 has no sightings"),
+                GroupKind::Readings if group.is_provisional() => {
+                    (VERSION_RESERVATIONS, "only version 7 has reservations")
+                }
                 GroupKind::Readings if group.is_extended() => {
                     (VERSION_EXTENDED, "only version 5 has extended readings")
                 }

@@ -10,7 +10,7 @@
 //! | field | bytes |
 //! |---|---|
 //! | magic `HCSN` | 4 |
-//! | format version: 1; 2 with sightings; 3 with voids or marks; 4 with readings; 5, 6 below | 4 |
+//! | format version: 1; 2 with sightings; 3 with voids or marks; 4 to 7 with readings | 4 |
 //! | frames: one head, any number of positions, any number of keys, one end | |
 //!
 //! A frame:
@@ -36,11 +36,12 @@
 //! | … number of keys | 8 |
 //! | … CRC-32 (IEEE) of all bytes of the stream before this frame | 4 |
 //!
-//! Readings follow all other keys, ascending by tenant and hash. Version 5 is only for
-//! [extended](GroupName::is_extended) readings, so an older counter can catch up until its cluster
-//! has agreed to use them. The text of their ids is never left out: anti-entropy compares
-//! positions, not content, and would not bring it back. Version 6 is only for a store with a
-//! horizon, which is its first key. Expired readings are sent as stubs, even before their purge.
+//! Readings follow all other keys, ascending by tenant and hash. From version 5 on they may be
+//! [extended](GroupName::is_extended). The text of their ids is never left out: anti-entropy
+//! compares positions, not content, and would not bring it back. From version 6 on, a horizon may
+//! be the first key. Expired readings are sent as stubs, even before their purge. Version 7 is only
+//! for a store with [provisional](GroupName::is_provisional) versions, so a counter of release 0.11
+//! can catch up until its cluster has agreed to use them.
 
 mod decode;
 mod encode;
@@ -67,6 +68,8 @@ const VERSION_READINGS: u32 = 4;
 const VERSION_EXTENDED: u32 = 5;
 /// The version of a snapshot with a horizon, which release 0.6 cannot read.
 const VERSION_HORIZON: u32 = 6;
+/// The version of a snapshot with provisional versions, which release 0.11 would rank as readings.
+const VERSION_RESERVATIONS: u32 = 7;
 /// Bytes of the stream before its first frame.
 const PREAMBLE_BYTES: usize = 8;
 /// Bytes of a frame before its content.

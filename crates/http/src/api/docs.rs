@@ -206,7 +206,7 @@ mod tests {
                 .is_some_and(|version| version.starts_with("3.1"))
         );
         let paths = description["paths"].as_object().expect("paths");
-        assert_eq!(paths.len(), 40);
+        assert_eq!(paths.len(), 41);
         assert!(
             ["/items", "/events", COUNT_ROUTE]
                 .iter()

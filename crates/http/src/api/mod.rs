@@ -62,6 +62,7 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(read, routes!(cohorts::get_cohorts))
         .fast(write, Fast::Readings, routes!(readings::post_readings))
         .fast(write, Fast::Spend, spend::route())
+        .fast(write, Fast::Reserve, spend::reserve_route())
         .described(read, routes!(reading_lookup::get_reading))
         .described(read, routes!(reading_lookup::get_readings_by_id))
         .described(read, routes!(reading_list::get_readings))

@@ -11,7 +11,8 @@ use headcount_calendar::Schedule;
 use headcount_coordinator::plan::PAGE_TENANTS_MAX;
 use headcount_model::{
     Aggregate, DIMENSIONS_MAX, DISTINCT_PAIRS_MAX, Decimal, DistinctOf, METER_CELLS_MAX,
-    MeterPageQuery, PageEnd, Quarter, TenantSpan, check_dimension, check_meter_name,
+    MeterPageQuery, PageEnd, Quarter, RESERVED_DIMENSION, Subset, TenantSpan, check_dimension,
+    check_meter_name, is_mark,
 };
 
 /// The default numbers of tenants and groups per page.
@@ -69,6 +70,21 @@ pub(crate) fn page_of(
     if (instants_ms.iter()).all(|time_ms| Quarter::of_ms(*time_ms).start_ms() == *time_ms) {
         instants_ms.clear();
     }
+    let mut filter = filter(params)?;
+    // The subset does the work of this filter, which would keep running totals from `by`.
+    let omits_estimates = filter.get(RESERVED_DIMENSION) == Some(&[String::new()].into());
+    if omits_estimates {
+        filter.remove(RESERVED_DIMENSION);
+    }
+    let counted = distinct.as_ref().map(|of| &of.name);
+    let mut names = by.iter().chain(filter.keys()).chain(counted);
+    let subset = match aggregate {
+        // A digest stands for the list, which has the estimates.
+        Aggregate::Digest if !omits_estimates => Subset::All,
+        _ if names.any(|name| is_mark(name)) && !omits_estimates => Subset::All,
+        Aggregate::Latest => Subset::Reports,
+        _ => Subset::Usage,
+    };
     Ok(MeterPageQuery {
         tenants,
         meter: name("The meter", meter)?.to_owned(),
@@ -76,7 +92,8 @@ pub(crate) fn page_of(
         distinct,
         period: schedule.period().clone(),
         instants_ms,
-        filter: filter(params)?,
+        filter,
+        subset,
         after: params
             .one(known::CURSOR)?
             .map(|cursor| page_end(cursor, by.len()))

@@ -17,7 +17,7 @@ use super::request_metrics::Series;
 use super::routes::{Routes, audited};
 use crate::api::ids::counts;
 use crate::api::post::Post;
-use crate::api::spend::{SPEND_ROUTE, SpendRequest};
+use crate::api::spend::{RESERVE_ROUTE, SPEND_ROUTE, SpendKind, SpendRequest};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -37,6 +37,7 @@ pub(crate) struct FastPath {
     events: Series,
     readings: Series,
     spends: Series,
+    reservations: Series,
     counts: Series,
 }
 
@@ -67,6 +68,7 @@ impl FastPath {
             events: series(PostKind::Events.path(), "POST"),
             readings: series(PostKind::Readings.path(), "POST"),
             spends: series(SPEND_ROUTE, "POST"),
+            reservations: series(RESERVE_ROUTE, "POST"),
             counts: series(counts::COUNT_ROUTE, "GET"),
         })
     }
@@ -119,6 +121,7 @@ impl PlainHandler for FastPath {
             Fast::Events => (&self.events, Some(PostKind::Events)),
             Fast::Readings => (&self.readings, Some(PostKind::Readings)),
             Fast::Spend => (&self.spends, None),
+            Fast::Reserve => (&self.reservations, None),
             Fast::Count => (&self.counts, None),
         };
         let info = |audited| RequestInfo {
@@ -143,8 +146,17 @@ impl PlainHandler for FastPath {
             let mut post = Post::new(app, grant, kind);
             let answer = post.answer_buffered(query, headers, body).await;
             answer.map_err(IntoResponse::into_response)
-        } else if fast == Fast::Spend {
-            let spend = SpendRequest { app, grant, caller };
+        } else if matches!(fast, Fast::Spend | Fast::Reserve) {
+            let kind = match fast {
+                Fast::Reserve => SpendKind::Estimate,
+                _ => SpendKind::Final,
+            };
+            let spend = SpendRequest {
+                app,
+                grant,
+                caller,
+                kind,
+            };
             let answer = spend.answer_buffered(query, headers, body).await;
             answer.map_err(IntoResponse::into_response)
         } else {

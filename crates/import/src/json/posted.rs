@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use headcount_model::{
-    DIMENSIONS_MAX, Decimal, DecimalError, VALUES_MAX, check_dimension, check_meter_name,
+    DIMENSIONS_MAX, Decimal, DecimalError, VALUES_MAX, check_dimension, check_meter_name, is_mark,
 };
 
 use super::cloud_event;
@@ -118,6 +118,7 @@ impl Posted {
 
     fn add_dimensions(&mut self, json: &str) -> Result<(), Problem> {
         let filled = present("dimensions", json)?.filter(|(_, json)| *json != "\"\"");
+        let mut own = 0;
         for (name, json) in filled {
             let refused = |why| Problem::Cell("dimension", shown(&name), why);
             let value = of_role(json, Role::Dimension);
@@ -125,7 +126,8 @@ impl Posted {
             let text = text.map_err(|_| refused("must be a string, an integer or a boolean"))?;
             let text = String::from_utf8_lossy(&text).into_owned();
             check_dimension(&text).map_err(|_| refused(NO_DIMENSION))?;
-            if self.dimensions.len() == DIMENSIONS_MAX {
+            own += usize::from(!str::from_utf8(&name).is_ok_and(is_mark));
+            if own > DIMENSIONS_MAX {
                 return Err(refused("is beyond the 8 that a reading may have"));
             }
             add_name(&mut self.columns.dimensions, &name).map_err(refused)?;

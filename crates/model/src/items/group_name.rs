@@ -29,6 +29,7 @@ use smol_str::{SmolStr, SmolStrBuilder};
 use strum::VariantArray;
 
 use super::name_page::PagedName;
+use crate::reading::reservation::is_provisional;
 use crate::reading::{Labels, VersionParts, meters_in, split_at};
 use crate::{
     CheckedTenant, Horizon, ItemHash, NameError, Quarter, TenantName, Version, check_item_id,
@@ -328,6 +329,13 @@ impl GroupName {
             id.is_some()
                 || VersionParts::of(version).is_some_and(|parts| parts.exceeds_former_limits())
         })
+    }
+
+    /// Whether this is a group of [provisional](Version::is_provisional) versions, which release
+    /// 0.11 would rank as readings.
+    #[inline]
+    pub fn is_provisional(&self) -> bool {
+        (self.reading_texts()).is_some_and(|(version, _)| is_provisional(version))
     }
 
     /// The group that holds the ids to which this group's keys refer.

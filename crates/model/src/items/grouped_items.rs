@@ -106,6 +106,14 @@ pub fn has_extended(groups: &[TenantItems]) -> bool {
     others.any(|group| group.tenant.is_extended())
 }
 
+/// Whether any of the sorted `groups` [is provisional](GroupName::is_provisional).
+pub fn has_provisional(groups: &[TenantItems]) -> bool {
+    let mut others = groups
+        .iter()
+        .take_while(|group| group.kind() != GroupKind::Ids);
+    others.any(|group| group.tenant.is_provisional())
+}
+
 /// Items sorted into groups. A post is grouped once, where it is parsed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GroupedItems(Vec<TenantItems>);

@@ -155,6 +155,14 @@ impl<'t> Amount<'t> {
         }
     }
 
+    /// Whether the amount is 0.
+    pub fn is_zero(&self) -> bool {
+        match self.0 {
+            AmountForm::Text(text) => text == "0",
+            AmountForm::Number(number) => number == Decimal::ZERO,
+        }
+    }
+
     /// See [`Decimal::is_value`].
     #[inline]
     pub(crate) fn is_value(&self) -> bool {

@@ -8,7 +8,7 @@ use super::{
     DIMENSIONS_MAX, REVISION_MAX, ReadingError, VALUES_MAX, Version, VersionParts, check_dimension,
     check_meter_name, push_names, push_rank, push_text,
 };
-use crate::{Amount, Quarter};
+use crate::{Amount, Quarter, is_mark};
 
 /// The fields of a valid version, before they are written as its text.
 pub struct VersionDraft<'d, S> {
@@ -54,9 +54,12 @@ impl<'d, S: AsRef<str>> VersionDraft<'d, S> {
         sort_by_name(dimensions)?;
         let is_in_time = time_ms / 1_000 < Quarter::LAST.start_seconds() as u64;
         let are_values = values.iter().all(|(_, value)| value.is_value());
+        let own = dimensions
+            .iter()
+            .filter(|(name, _)| !is_mark(name.as_ref()));
         if !(1..=VALUES_MAX).contains(&values.len()) {
             Err(ReadingError::Values)
-        } else if dimensions.len() > DIMENSIONS_MAX {
+        } else if dimensions.len() > DIMENSIONS_MAX && own.count() > DIMENSIONS_MAX {
             Err(ReadingError::Dimensions)
         } else if revision > REVISION_MAX || !is_in_time || !are_values {
             Err(ReadingError::Range)

@@ -1,12 +1,10 @@
-//! The dimensions that mark readings which are no usage: estimates, and the halves of a carry.
+//! The dimension that marks the halves of a carry, which are no usage.
 //!
-//! Invariant: the names and the spelling of a tag are a stored format.
+//! Invariant: the name and the spelling of a tag are a stored format.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The dimension that is `true` until a settlement or a sweep replaces a reservation's estimate.
-pub const RESERVED_DIMENSION: &str = "headcount_reserved";
 /// The dimension that has a reading's [`CarryTag`].
 pub const CARRY_DIMENSION: &str = "carry";
 

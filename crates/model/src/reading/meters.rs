@@ -8,7 +8,7 @@ use data_encoding::BASE64URL_NOPAD;
 use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
-use crate::{DISTINCT_PAIRS_MAX, Decimal, Digest, Period, TenantName};
+use crate::{DISTINCT_PAIRS_MAX, Decimal, Digest, Period, Subset, TenantName};
 
 /// Maximum number of buckets over all tenants and groups of a page, unless the page has only one
 /// tenant and one group.
@@ -200,6 +200,9 @@ pub struct MeterPageQuery {
     pub by: Vec<String>,
     /// The allowed values of each filtered dimension. A missing dimension matches the empty string.
     pub filter: BTreeMap<String, BTreeSet<String>>,
+    /// Which of the matching readings count.
+    #[serde(default, skip_serializing_if = "Subset::is_all")]
+    pub subset: Subset,
     /// The end of the previous page.
     pub after: Option<PageEnd>,
     /// The requested maximum numbers of tenants and groups. [`Self::limits()`] clamps them.
@@ -222,6 +225,7 @@ impl MeterPageQuery {
             instants_ms: Vec::new(),
             by: by.to_vec(),
             filter: filter.clone(),
+            subset: Subset::All,
             after: None,
             limits: (1, METER_GROUPS_MAX),
             top: None,

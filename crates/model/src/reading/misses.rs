@@ -1,6 +1,6 @@
 //! Posted readings that may not count as they were sent, and those among them that are conflicts.
 //!
-//! Invariant: a retry of an original reading, and a sweep of a settled reservation, are no
+//! Invariant: a retry of an original reading, and a cancellation that has lost, are no
 //! conflicts. Senders repeat both on purpose.
 
 use serde::{Deserialize, Serialize};
@@ -8,13 +8,15 @@ use serde::{Deserialize, Serialize};
 use super::VersionParts;
 use crate::{Decimal, GroupName, ItemHash};
 
-/// The revision with which a sweep cancels an abandoned reservation.
-const SWEEP_REVISION: u64 = 1;
+/// The revision with which a sender cancels a spend.
+const CANCELLING_REVISION: u64 = 1;
 
 /// Why a posted reading may not count as it was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Miss {
-    /// The id already has this revision, with a different value or different dimensions.
+    /// The id already has this revision, with a different value or different dimensions. Or the
+    /// reading fails to settle a reservation: it has an estimate's marks, or a revision has
+    /// cancelled the reservation.
     Conflicting,
     /// The id is voided.
     Voided,
@@ -89,13 +91,13 @@ impl MissedReading {
 }
 
 impl VersionParts<'_> {
-    /// Whether the version is meant to replace what counts. A sweep is not: it posts zeros without
-    /// dimensions, and is meant to lose to a settlement.
+    /// Whether the version is meant to replace what counts. A cancellation is not: it posts zeros
+    /// without dimensions, and is meant to lose to a settlement.
     pub fn is_correction(self) -> bool {
         let is_blank = || {
             let is_zero = |(_, value)| value == Decimal::default();
             self.names.is_empty() && self.values().all(is_zero)
         };
-        self.revision > SWEEP_REVISION || (self.revision == SWEEP_REVISION && !is_blank())
+        self.revision > CANCELLING_REVISION || (self.revision == CANCELLING_REVISION && !is_blank())
     }
 }

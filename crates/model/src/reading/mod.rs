@@ -1,8 +1,8 @@
 //! A version of a reading: the data that one post reports for an id (docs/adr/0028-readings.md).
 //!
 //! Invariant: a version has one canonical text, without a zero byte, and versions are totally
-//! ordered. A void sorts first; other versions sort by descending revision, then by ascending time,
-//! values and dimensions.
+//! ordered. A void sorts first; other versions sort by descending [`Precedence`], then by ascending
+//! time, values and dimensions.
 //!
 //! The text is `meters/names/dimensions/revision,time,values`, and empty for a void. Meters,
 //! dimension names and values are comma-separated and sorted by name. Each dimension's text is
@@ -20,6 +20,8 @@ pub(crate) mod meters;
 pub(crate) mod misses;
 pub(crate) mod page;
 pub(crate) mod question;
+pub(crate) mod reservation;
+pub(crate) mod subset;
 pub(crate) mod totals;
 pub(crate) mod versions;
 
@@ -31,12 +33,15 @@ use smallvec::SmallVec;
 use thiserror::Error;
 
 use self::draft::{VersionDraft, sort_by_name};
+use self::reservation::{MARKS_MAX, Precedence};
 use crate::{Amount, Decimal, Quarter};
 
 /// Maximum number of values in a reading.
 pub const VALUES_MAX: usize = 16;
-/// Maximum number of dimensions in a reading.
+/// Maximum number of dimensions that a sender gives a reading.
 pub const DIMENSIONS_MAX: usize = 8;
+/// Maximum number of dimensions in a version: the sender's, and the marks of an estimate.
+pub const STORED_DIMENSIONS_MAX: usize = DIMENSIONS_MAX + MARKS_MAX;
 /// Maximum length of a meter's or a dimension's name, in bytes.
 pub const METER_NAME_BYTES_MAX: usize = 64;
 /// Maximum length of a dimension's text, in bytes.
@@ -267,16 +272,20 @@ impl Version {
     }
 
     /// What is kept of an expired version: its meters and its revision. With the time 0, a stub
-    /// sorts before every retry, but after a void and after every greater revision.
+    /// sorts before every retry, but after a void and after every greater revision. The stub of an
+    /// estimate is a release.
     pub fn stub(&self) -> Self {
         Self::stub_of(
-            self.parts().revision,
+            self.parts().precedence(),
             &SmallVec::<_, 8>::from_iter(self.meters()),
         )
     }
 
     /// The stub of up to [`VALUES_MAX`] ascending meters.
-    fn stub_of(revision: u64, meters: &[&str]) -> Self {
+    fn stub_of(precedence: Precedence, meters: &[&str]) -> Self {
+        let Precedence::Revision(revision) = precedence else {
+            return Self::release_of(0, meters);
+        };
         let mut text = String::with_capacity(64);
         push_names(&mut text, meters.iter().copied());
         text.push('/');
@@ -493,12 +502,13 @@ impl<'v> VersionParts<'v> {
         Quarter::of_ms(self.time_ms)
     }
 
-    /// Whether both versions have the same revision and share a meter, but differ in values or
-    /// dimensions.
+    /// Whether both versions are readings with the same revision that share a meter, but differ in
+    /// values or dimensions.
     pub fn contradicts(self, other: Self) -> bool {
         let content = |parts: Self| (parts.meters, parts.values, parts.names, parts.texts);
         let is_shared = |meter| names_in(other.meters).any(|name| name == meter);
-        self.revision == other.revision
+        self.precedence() == other.precedence()
+            && !self.precedence().is_provisional()
             && content(self) != content(other)
             && names_in(self.meters).any(is_shared)
     }
@@ -507,7 +517,7 @@ impl<'v> VersionParts<'v> {
 impl Ord for Version {
     fn cmp(&self, other: &Self) -> Ordering {
         let (one, two) = (self.parts(), other.parts());
-        let rank = |parts: VersionParts<'_>| (Reverse(parts.revision), parts.time_ms);
+        let rank = |parts: VersionParts<'_>| (Reverse(parts.precedence()), parts.time_ms);
         (other.is_void().cmp(&self.is_void()))
             .then_with(|| rank(one).cmp(&rank(two)))
             .then_with(|| one.values().cmp(two.values()))
@@ -546,6 +556,11 @@ pub(crate) mod tests {
         Version::new(rank, &mut values, &mut dimensions.to_vec()).expect("valid")
     }
 
+    pub(crate) fn estimate(time_ms: u64, values: &[(&str, i64)]) -> Version {
+        let reading = version((0, time_ms), values, &[]);
+        reading.as_estimate(7).expect("valid")
+    }
+
     #[test]
     fn versions_ascend_by_the_rule() {
         let ascending = [
@@ -559,6 +574,11 @@ pub(crate) mod tests {
             version((9, 10), &[("b", 0), ("a", 9)], &[]),
             version((9, 10), &[("a", 10)], &[]),
             version((9, 10), &[("b", 0)], &[]),
+            version((0, 1), &[("a", 1)], &[("headcount_reserved", "true")]),
+            version((0, 99), &[("a", 1)], &[]),
+            estimate(3, &[("a", 1)]).stub(),
+            estimate(3, &[("a", 1)]).release(),
+            estimate(2, &[("a", 1)]),
         ];
         assert!(ascending.is_sorted_by(|one, next| one < next));
     }
@@ -603,8 +623,10 @@ pub(crate) mod tests {
         let mut texts = Vec::from_iter((0..DIMENSIONS_MAX).map(|at| (name(at), "é".repeat(256))));
         let longest = Version::new((REVISION_MAX, 15_000_000_000_000), &mut values, &mut texts);
         let longest = longest.expect("valid");
-        assert!(longest.as_str().len() < VERSION_BYTES_MAX);
-        assert_eq!(Version::read(longest.as_str()), Some(longest));
+        for longest in [longest.as_estimate(u64::MAX).expect("valid"), longest] {
+            assert!(longest.as_str().len() < VERSION_BYTES_MAX);
+            assert_eq!(Version::read(longest.as_str()), Some(longest));
+        }
     }
 
     #[test]

@@ -17,6 +17,9 @@ use crate::{DISTINCT_PAIRS_SMALL, Decimal, Horizon, ItemHash, TenantName};
 /// In a look-up by id, a partition omits further versions after this many bytes.
 pub const BY_ID_BYTES_MAX: usize = 512 << 10;
 
+/// The most tenants with estimates that a partition names in one answer.
+pub const RESERVING_TENANTS_MAX: usize = 1_000;
+
 /// A question about readings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -35,6 +38,8 @@ pub enum MeterQuestion {
     NamesIn(Vec<TenantSpan>),
     /// For [`MeterAnswer::by_id`].
     ById(TenantName, BTreeSet<ItemHash>),
+    /// For [`MeterAnswer::reserving`], among the tenants of the span that follow the tenant.
+    Reserving(TenantSpan, Option<TenantName>),
     /// For [`MeterAnswer::totals`] and [`MeterAnswer::by_id`]. Travels between nodes as
     /// [`Self::ById`], with the scopes beside it.
     #[serde(skip)]
@@ -61,6 +66,7 @@ impl MeterQuestion {
             | Self::Versions(..)
             | Self::ById(..)
             | Self::Totals(_)
+            | Self::Reserving(..)
             | Self::List(_) => None,
         }
     }
@@ -71,7 +77,8 @@ impl MeterQuestion {
             Self::Names(tenant) | Self::Versions(tenant, _) | Self::ById(tenant, _) => Some(tenant),
             Self::List(asked) => Some(&asked.tenant),
             Self::Totals(asked) => Some(&asked.tenant),
-            Self::NamesIn(_) => None,
+            Self::Reserving(TenantSpan::One(tenant), _) => Some(tenant),
+            Self::NamesIn(_) | Self::Reserving(TenantSpan::Prefix(_), _) => None,
             Self::Page(asked) | Self::PageBetween(asked) => match &asked.tenants[..] {
                 [TenantSpan::One(tenant)] => Some(tenant),
                 _ => None,
@@ -89,6 +96,7 @@ impl MeterQuestion {
             | Self::NamesIn(_)
             | Self::Versions(..)
             | Self::ById(..)
+            | Self::Reserving(..)
             | Self::Totals(_) => false,
         }
     }
@@ -130,6 +138,9 @@ pub struct MeterAnswer {
     /// A page of a list.
     #[serde(default, skip_serializing_if = "EntryPage::is_blank")]
     pub list: EntryPage,
+    /// The first tenants that have an estimate with a deadline: all, or [`RESERVING_TENANTS_MAX`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub reserving: BTreeSet<TenantName>,
     /// The number of reading ids in the store. The replica with more ids is more up to date, even
     /// if its sum is lower.
     pub ids: u64,
@@ -173,6 +184,11 @@ impl MeterAnswer {
         }
         self.has_more_names |= other.has_more_names;
         self.versions.absorb(&other.versions);
+        self.reserving.extend(other.reserving);
+        // A partition may have omitted the tenants that follow these.
+        while self.reserving.len() > RESERVING_TENANTS_MAX {
+            self.reserving.pop_last();
+        }
         self.by_id.extend(other.by_id);
         self.expired.extend(other.expired);
         self.horizon = self.horizon.max(other.horizon);

@@ -1,14 +1,14 @@
 //! The totals that limits apply to, and the question that reads them.
 //!
-//! Invariant: [`Scope::check`] accepts exactly the readings that a read of the same meter, period
-//! and filter counts.
+//! Invariant: [`Scope::check`] accepts exactly the readings that a read of the same meter, period,
+//! filter and subset counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Decimal, ItemHash, Labels, TenantName, VersionParts, names_in};
+use crate::{Decimal, ItemHash, Labels, Subset, TenantName, VersionParts, names_in};
 
 /// What a limit adds up.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,6 +34,9 @@ pub struct Scope {
     pub bounds_ms: [u64; 2],
     /// The allowed values of some dimensions. The empty text stands for a missing dimension.
     pub filter: BTreeMap<String, BTreeSet<String>>,
+    /// Which of the matching readings count.
+    #[serde(default, skip_serializing_if = "Subset::is_all")]
+    pub subset: Subset,
 }
 
 /// Why a reading does not count in a total.
@@ -45,16 +48,16 @@ pub enum Mismatch<'s> {
     /// The reading's time is outside the period.
     #[error("its time is not within from and to (to is excluded)")]
     Period,
-    /// The reading does not pass the filter on this dimension.
-    #[error("its dimension {0:?} does not match where")]
-    Filter(&'s str),
-    /// The reading lacks the dimension whose values are counted.
+    /// The reading lacks a dimension that the filter needs, or whose values are counted.
     #[error("it lacks the dimension {0:?}")]
     Dimension(&'s str),
+    /// The reading has another value than the filter allows, or is not in the subset.
+    #[error("the total is of other readings")]
+    OtherReadings,
 }
 
 impl Scope {
-    /// Creates a scope from its fields.
+    /// A total of all matching readings.
     pub fn new(
         meter: String,
         measure: LimitMeasure,
@@ -66,6 +69,7 @@ impl Scope {
             measure,
             bounds_ms,
             filter,
+            subset: Subset::All,
         }
     }
 
@@ -77,22 +81,26 @@ impl Scope {
     /// Checks that a reading counts in this total.
     ///
     /// # Errors
-    /// The first reason why it does not.
+    /// Why it does not. [`Mismatch::OtherReadings`] only if no other reason holds.
     pub fn check(&self, reading: VersionParts<'_>) -> Result<(), Mismatch<'_>> {
-        let (labels, [from_ms, to_ms]) = (Labels::of(reading.labels), self.bounds_ms);
-        let mut filters = self.filter.iter();
+        let labels = Labels::of(reading.labels);
+        let [from_ms, to_ms] = self.bounds_ms;
+        let mut failed = (self.filter.iter())
+            .filter(|(name, allowed)| !allowed.contains(labels.dimension(name)))
+            .map(|(name, _)| name);
+        let counted = match &self.measure {
+            LimitMeasure::Distinct(name) => Some(name),
+            LimitMeasure::Sum | LimitMeasure::Count => None,
+        };
+        let mut needed = failed.clone().chain(counted);
         if !names_in(labels.meters).any(|meter| meter == self.meter) {
             Err(Mismatch::Meter(&self.meter))
         } else if !(from_ms..to_ms).contains(&reading.time_ms) {
             Err(Mismatch::Period)
-        } else if let Some((name, _)) =
-            filters.find(|(name, allowed)| !allowed.contains(labels.dimension(name)))
-        {
-            Err(Mismatch::Filter(name))
-        } else if let LimitMeasure::Distinct(name) = &self.measure
-            && labels.dimension(name).is_empty()
-        {
+        } else if let Some(name) = needed.find(|name| labels.dimension(name).is_empty()) {
             Err(Mismatch::Dimension(name))
+        } else if failed.next().is_some() || !self.subset.has(&self.meter, reading) {
+            Err(Mismatch::OtherReadings)
         } else {
             Ok(())
         }

@@ -1,8 +1,9 @@
 //! The state of one reading id: the versions that count.
 //!
 //! Invariant: in each meter, the first version in sort order that has the meter counts, unless
-//! there is a void. A version that counts in no meter never will, and is dropped. So adding
-//! versions is commutative and idempotent.
+//! there is a void. A version that counts in no meter never will, and is dropped. Once an id has
+//! had two versions, it also has the trace of each provisional one. So adding versions is
+//! commutative and idempotent.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::misses::Miss;
-use super::{VALUES_MAX, Version, VersionParts};
-use crate::Horizon;
+use super::reservation::{Precedence, is_estimate, is_listed_alone, trace_meter};
+use super::{Labels, VALUES_MAX, Version, VersionParts};
+use crate::{Decimal, Horizon};
 
 /// The revision of each meter of an id whose counting version has expired.
 pub type ExpiredRevisions = BTreeMap<String, u64>;
@@ -44,8 +46,8 @@ struct Winners {
 }
 
 impl Winners {
-    /// Lets `version` count in each meter where it sorts first. See [`Versions::add`] for `count`.
-    fn add(&mut self, version: &Version, mut count: impl FnMut(&str, &Version, i8)) {
+    /// Lets `version` count in each meter where it sorts first.
+    fn add(&mut self, version: &Version) {
         let (mut won, mut beaten) = (0, None);
         for meter in version.meters() {
             // Meters usually share their rival, and a comparison parses both versions.
@@ -54,12 +56,10 @@ impl Winners {
                 Entry::Vacant(vacant) => _ = vacant.insert(version.clone()),
                 Entry::Occupied(mut current) if beats(current.get()) => {
                     let displaced = beaten.insert(current.insert(version.clone()));
-                    count(meter, displaced, -1);
-                    self.release(displaced);
+                    self.displace(displaced);
                 }
                 Entry::Occupied(_) => continue,
             }
-            count(meter, version, 1);
             won += 1;
         }
         if won > 0 {
@@ -68,7 +68,7 @@ impl Winners {
     }
 
     /// Notes that `version` counts in one meter less.
-    fn release(&mut self, version: &Version) {
+    fn displace(&mut self, version: &Version) {
         match self.by_text.get_mut(version.as_str()) {
             Some((_, meters)) if *meters > 1 => *meters -= 1,
             _ => _ = self.by_text.remove(version.as_str()),
@@ -84,7 +84,7 @@ impl Versions {
         all.sort_by_cached_key(|&version| {
             let parts = version.parts();
             (
-                Reverse(parts.revision),
+                Reverse(parts.precedence()),
                 parts.time_ms,
                 parts.values().next(),
                 version,
@@ -100,17 +100,40 @@ impl Versions {
         one.into_iter().chain(many.map(|(version, _)| version))
     }
 
-    /// The entries of a list: each version with only the values that count. A void has none.
+    /// The entries of a list: each [listed](Self::lists) version with only the values that count.
     pub fn entries(&self) -> impl Iterator<Item = Version> {
+        self.reduced(|version| self.lists(version))
+    }
+
+    /// Whether a version of this id is a list entry where it counts. A void and a release are not,
+    /// nor are the zeros that cancel a reservation.
+    pub fn lists(&self, version: &Version) -> bool {
+        let is_cancelling = || {
+            let parts = version.parts();
+            parts.precedence() == Precedence::Revision(0)
+                && parts.amounts().all(|amount| amount == Decimal::ZERO)
+                && version.meters().any(|meter| self.has_trace(meter))
+        };
+        let may_have_trace = matches!(self.0, Known::Many(_));
+        is_listed_alone(version.as_str()) && !(may_have_trace && is_cancelling())
+    }
+
+    fn has_trace(&self, meter: &str) -> bool {
+        self.in_meter(&trace_meter(meter)).is_some()
+    }
+
+    /// The versions that satisfy `is_kept`, each with only the values that count.
+    fn reduced(&self, is_kept: impl Fn(&Version) -> bool + Copy) -> impl Iterator<Item = Version> {
         let (one, many) = self.one_or_many();
         let many = many.into_iter().flat_map(|many| many.by_text.values());
+        let many = many.filter(move |(version, _)| is_kept(version));
         let many = many.filter_map(|(version, meters)| {
             if *meters == version.meters().count() {
                 return Some(version.clone());
             }
             version.only_in(|meter| self.in_meter(meter) == Some(version))
         });
-        let one = one.filter(|only| !only.is_void());
+        let one = one.filter(|only| is_kept(only));
         one.cloned().into_iter().chain(many)
     }
 
@@ -141,8 +164,13 @@ impl Versions {
         matches!(&self.0, Known::One(only) if only.is_void())
     }
 
-    /// Each meter with the version that counts in it, ascending.
+    /// Each meter with the reading or the estimate that counts in it, ascending.
     pub fn counting(&self) -> impl Iterator<Item = (&str, &Version)> {
+        (self.winners()).filter(|(_, version)| is_listed_alone(version.as_str()))
+    }
+
+    /// Like [`Self::counting`], with releases and traces.
+    fn winners(&self) -> impl Iterator<Item = (&str, &Version)> {
         let (one, many) = self.one_or_many();
         let one = one.into_iter();
         let one = one.flat_map(|version| version.meters().map(move |meter| (meter, version)));
@@ -169,6 +197,14 @@ impl Versions {
 
     /// Whether adding `version` would change the state.
     pub fn yields_to(&self, version: &Version) -> bool {
+        self.is_beaten_by(version) || self.lacks_trace_of(version)
+    }
+
+    fn lacks_trace_of(&self, version: &Version) -> bool {
+        (version.trace()).is_some_and(|trace| !self.has(version) && self.is_beaten_by(&trace))
+    }
+
+    fn is_beaten_by(&self, version: &Version) -> bool {
         let wins = |meter| self.yields_in(meter, version);
         self.is_empty() || !self.is_void() && (version.is_void() || version.meters().any(wins))
     }
@@ -178,9 +214,10 @@ impl Versions {
         if !horizon.expires(version) {
             return self.yields_to(version);
         }
-        let rank = |version: &Version| (version.parts().revision, horizon.expires(version));
+        let rank = |version: &Version| (version.parts().precedence(), horizon.expires(version));
         let wins = |meter| self.in_meter(meter).map(rank) < Some(rank(version));
         !self.is_void() && version.meters().any(wins)
+            || version.is_provisional() && self.lacks_trace_of(&version.stub())
     }
 
     /// Replaces the expired versions by [stubs](Version::stub). Meters share a stub if they share
@@ -192,32 +229,38 @@ impl Versions {
             *only = only.stub();
             return;
         }
-        let mut by_revision = BTreeMap::<_, Vec<_>>::new();
-        for (meter, revision) in self.expired(horizon) {
-            by_revision.entry(revision).or_default().push(meter);
+        let mut by_precedence = BTreeMap::<_, Vec<_>>::new();
+        for (meter, precedence) in self.expired(horizon) {
+            let of_stub = precedence.max(Precedence::Release);
+            by_precedence.entry(of_stub).or_default().push(meter);
         }
-        let stubs = by_revision.iter().flat_map(|(revision, meters)| {
-            (meters.chunks(VALUES_MAX)).map(|meters| Version::stub_of(*revision, meters))
+        let stubs = by_precedence.iter().flat_map(|(precedence, meters)| {
+            (meters.chunks(VALUES_MAX)).map(|meters| Version::stub_of(*precedence, meters))
         });
         let kept = self.unordered().filter(|version| !horizon.expires(version));
         *self = Vec::from_iter(stubs.chain(kept.cloned())).into();
     }
 
-    fn expired(&self, horizon: Horizon) -> impl Iterator<Item = (&str, u64)> {
+    fn expired(&self, horizon: Horizon) -> impl Iterator<Item = (&str, Precedence)> {
         let expired = self
-            .counting()
+            .winners()
             .filter(move |(_, version)| horizon.expires(version));
-        expired.map(|(meter, version)| (meter, version.parts().revision))
+        expired.map(|(meter, version)| (meter, version.parts().precedence()))
     }
 
-    /// Separates the expired meters from the others, for a lookup.
+    /// Separates the expired readings from the other versions, for a lookup. An expired estimate
+    /// stays as a release, because a reading can still replace it.
     pub fn split_expired(&self, horizon: Horizon) -> (Self, ExpiredRevisions) {
         if !self.unordered().any(|version| horizon.expires(version)) {
             return (self.clone(), ExpiredRevisions::new());
         }
-        let expired = self.expired(horizon);
-        let expired = expired.map(|(meter, revision)| (meter.to_owned(), revision));
-        let kept = self.entries().filter(|entry| !horizon.expires(entry));
+        let expired = self.expired(horizon).filter_map(|found| match found {
+            (meter, Precedence::Revision(revision)) => Some((meter.to_owned(), revision)),
+            _ => None,
+        });
+        let is_kept = |version: &Version| !horizon.expires(version) || version.is_provisional();
+        let kept = self.reduced(is_kept);
+        let kept = kept.map(|it| if horizon.expires(&it) { it.stub() } else { it });
         (Vec::from_iter(kept).into(), expired.collect())
     }
 
@@ -253,7 +296,9 @@ impl Versions {
         } else if self.is_void() {
             return Some(Miss::Voided);
         }
-        let (sent, mut found) = (version.parts(), None);
+        let sent = version.parts();
+        let is_estimate = is_estimate(sent.revision, Labels::of(sent.labels));
+        let mut found = None;
         let (mut parsed, mut known) = (None, VersionParts::default());
         for (meter, value) in sent.values() {
             let Some(rival) = self.in_meter(meter) else {
@@ -262,41 +307,67 @@ impl Versions {
             if parsed != Some(rival) {
                 (parsed, known) = (Some(rival), rival.parts());
             }
-            let is_same =
-                || known.value(meter) == Some(value) && known.dimensions().eq(sent.dimensions());
-            if known.revision > sent.revision {
-                found = Some(Miss::Outranked);
-            } else if known.revision == sent.revision && known.time_ms >= horizon.ms() && !is_same()
-            {
+            let is_same = || {
+                known.value(meter) == Some(value)
+                    && known.dimensions_as_sent().eq(sent.dimensions_as_sent())
+            };
+            let is_conflicting = match (known.precedence(), sent.precedence()) {
+                // A settlement that has kept the marks of its estimate is never billed.
+                (Precedence::Estimate, Precedence::Estimate) => !is_same(),
+                (Precedence::Estimate | Precedence::Release, Precedence::Revision(_)) => {
+                    is_estimate
+                }
+                (_, Precedence::Estimate | Precedence::Release) => false,
+                // Unlike a release, zeros at revision 1 beat a late settlement.
+                _ if known.revision > sent.revision => {
+                    found = Some(Miss::Outranked);
+                    sent.revision == 0
+                        && value != Decimal::ZERO
+                        && !known.is_correction()
+                        && self.has_trace(meter)
+                }
+                _ => known.revision == sent.revision && !is_same(),
+            };
+            if is_conflicting && known.time_ms >= horizon.ms() {
                 return Some(Miss::Conflicting);
             }
         }
         found
     }
 
-    /// Adds a version. Calls `count` with 1 for each meter in which a version starts to count, and
-    /// with -1 for each meter in which a version stops counting.
-    pub fn add(&mut self, version: &Version, mut count: impl FnMut(&str, &Version, i8)) {
-        if !self.yields_to(version) {
+    /// Adds a version.
+    pub fn add(&mut self, version: &Version) {
+        let only = match &self.0 {
+            Known::Nothing => return self.0 = Known::One(version.clone()),
+            Known::One(only) if only == version => return,
+            Known::One(only) => Some(only),
+            Known::Many(_) => None,
+        };
+        let traces = [only.and_then(Version::trace), version.trace()];
+        for added in [version].into_iter().chain(traces.iter().flatten()) {
+            self.insert(added);
+        }
+    }
+
+    /// Lets `version` count in each meter where it sorts first. The state must not be empty.
+    fn insert(&mut self, version: &Version) {
+        if !self.is_beaten_by(version) {
             return;
         }
         let displaces = |(meter, current): (&str, &Version)| {
             version.meters().any(|name| name == meter) && version < current
         };
-        if version.is_void() || self.counting().all(displaces) {
-            self.counting()
-                .for_each(|(meter, displaced)| count(meter, displaced, -1));
-            version.meters().for_each(|meter| count(meter, version, 1));
+        if version.is_void() || self.winners().all(displaces) {
             self.0 = Known::One(version.clone());
             return;
         }
         if let Known::One(only) = &self.0 {
             let mut many = Winners::default();
-            many.add(only, |_, _, _| {});
+            many.add(only);
             self.0 = Known::Many(Arc::new(many));
         }
         if let Known::Many(many) = &mut self.0 {
-            Arc::make_mut(many).add(version, count);
+            Arc::make_mut(many).add(version);
         }
     }
 
@@ -312,7 +383,7 @@ impl Versions {
 
 impl PartialEq for Versions {
     fn eq(&self, other: &Self) -> bool {
-        self.is_void() == other.is_void() && self.counting().eq(other.counting())
+        self.is_void() == other.is_void() && self.winners().eq(other.winners())
     }
 }
 
@@ -324,7 +395,7 @@ impl Extend<Version> for Versions {
             if self.is_empty() {
                 self.0 = Known::One(version)
             } else {
-                self.add(&version, |_, _, _| {})
+                self.add(&version)
             }
         }
     }
@@ -351,7 +422,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::reading::tests::version;
+    use crate::reading::tests::{estimate, version};
 
     fn any_version() -> impl Strategy<Value = Version> {
         let values =
@@ -368,26 +439,21 @@ mod tests {
         fn the_least_version_of_each_meter_counts_in_any_order(
             all in prop::collection::vec(any_version(), 0..8),
         ) {
-            let (mut versions, mut counted) = (Versions::default(), BTreeMap::new());
+            let mut versions = Versions::default();
             for version in &all {
                 let (before, yields) = (versions.clone(), versions.yields_to(version));
-                versions.add(version, |meter, changed, sign| {
-                    *counted.entry((meter.to_owned(), changed.clone())).or_insert(0) += sign;
-                });
+                versions.add(version);
                 prop_assert_eq!(yields, versions != before);
             }
-            counted.retain(|_, sum| *sum != 0);
             let least = |meter| {
                 all.iter().filter(|version| version.meters().any(|name| name == meter)).min()
             };
             let meters = ["a", "b", "c"].into_iter().filter(|_| !all.contains(&Version::void()));
             let expected =
-                meters.filter_map(|meter| Some(((meter.to_owned(), least(meter)?.clone()), 1)));
-            let expected = BTreeMap::from_iter(expected);
-            let counts = |meter: &str, version: &Version| {
-                expected.contains_key(&(meter.to_owned(), version.clone()))
-            };
-            let mut kept = Vec::from_iter(expected.keys().map(|(_, version)| version));
+                meters.filter_map(|meter| Some((meter, least(meter)?)));
+            let expected = Vec::from_iter(expected);
+            let counts = |meter: &str, version: &Version| expected.contains(&(meter, version));
+            let mut kept = Vec::from_iter(expected.iter().map(|(_, version)| *version));
             kept.extend(all.iter().find(|version| version.is_void()));
             kept.sort();
             kept.dedup();
@@ -395,9 +461,75 @@ mod tests {
             prop_assert!(all.iter().all(|it| versions.has(it) == kept.contains(&it)));
             let entries = kept.iter().filter_map(|it| it.only_in(|meter| counts(meter, it)));
             prop_assert_eq!(BTreeSet::from_iter(versions.entries()), entries.collect());
-            prop_assert_eq!(counted, expected);
+            prop_assert_eq!(Vec::from_iter(versions.counting()), expected);
             prop_assert_eq!(&versions, &Versions::from(Vec::from(versions.clone())));
             prop_assert_eq!(versions, Versions::from(Vec::from_iter(all.into_iter().rev())));
+        }
+    }
+
+    fn any_step_of_a_reservation() -> impl Strategy<Value = Version> {
+        let estimate = any_version().prop_filter_map("a void", |it| it.as_estimate(7).ok());
+        let estimate = estimate.boxed();
+        let release = estimate.clone().prop_map(|it| it.release());
+        prop_oneof![2 => any_version(), 2 => estimate, 1 => release]
+    }
+
+    proptest! {
+        #[test]
+        fn readings_settle_and_zeros_cancel_in_any_order(
+            (all, shuffled) in prop::collection::vec(any_step_of_a_reservation(), 0..6)
+                .prop_flat_map(|all| (Just(all.clone()), Just(all).prop_shuffle())),
+            split in 0..6_usize,
+        ) {
+            let mut versions = Versions::default();
+            for version in &all {
+                let (before, yields) = (versions.clone(), versions.yields_to(version));
+                versions.add(version);
+                prop_assert_eq!(yields, versions != before);
+            }
+            let (first, second) = shuffled.split_at(split.min(all.len()));
+            let mut merged = Versions::from(first.to_vec());
+            merged.absorb(&Versions::from(second.to_vec()));
+            prop_assert_eq!(&merged, &versions);
+
+            let is_reserved = |meter: &str| {
+                all.iter().any(|it| it.is_provisional() && it.parts().value(meter).is_some())
+            };
+            for meter in ["a", "b", "c"] {
+                let rivals = all.iter().filter(|it| it.parts().value(meter).is_some());
+                let reading = rivals.clone().filter(|it| !it.is_provisional()).min();
+                let is_cancelling = |it: &&Version| {
+                    it.parts().revision == 0
+                        && it.parts().amounts().all(|amount| amount == Decimal::ZERO)
+                        && it.meters().any(is_reserved)
+                };
+                let expected = match reading {
+                    _ if all.contains(&Version::void()) => None,
+                    Some(_) => reading.filter(|it| !is_cancelling(it)),
+                    None if rivals.clone().any(|it| it.parts().is_release()) => None,
+                    None => rivals.min(),
+                };
+                let only = |version: &Version| version.only_in(|name| name == meter);
+                let listed = Vec::from_iter(versions.entries().filter_map(|entry| only(&entry)));
+                prop_assert_eq!(listed, Vec::from_iter(expected.and_then(only)));
+            }
+        }
+    }
+
+    #[test]
+    fn a_reading_settles_an_expired_estimate_before_and_after_the_purge() {
+        let horizon = Horizon::at_ms(5);
+        let settlement = version((0, 9), &[("a", 3)], &[]);
+        let unpurged = Versions::from(vec![estimate(1, &[("a", 8), ("b", 8)])]);
+        let mut purged = unpurged.clone();
+        purged.expire(horizon);
+        for mut versions in [unpurged, purged] {
+            assert_eq!(versions.split_expired(horizon).1, ExpiredRevisions::new());
+            assert_eq!(versions.miss_at(&settlement, horizon), None);
+            assert!(!versions.is_contradicted_at(&settlement, horizon));
+            versions.add(&settlement);
+            versions.expire(horizon);
+            assert!(versions.entries().eq([settlement.clone()]));
         }
     }
 

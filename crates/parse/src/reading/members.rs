@@ -12,8 +12,8 @@ use crate::faults::{Faults, ItemLocation, REPEATED, UNPAIRED, shortened};
 use crate::json::{Field, Written, each_member, field_of_json};
 use crate::plain::{Member, plain_text};
 use headcount_model::{
-    Amount, DIMENSION_BYTES_MAX, DIMENSIONS_MAX, Decimal, VALUES_MAX, check_dimension,
-    check_meter_name,
+    Amount, DIMENSION_BYTES_MAX, DIMENSIONS_MAX, Decimal, STORED_DIMENSIONS_MAX, VALUES_MAX,
+    check_dimension, check_meter_name,
 };
 
 /// Values or dimensions with their names.
@@ -112,7 +112,12 @@ impl Members<'_, '_> {
             None => {
                 let members = &scanned.members[scanned.dimensions.clone()];
                 let object = (fields.dimensions, members);
-                self.of_object(("dimensions", DIMENSIONS_MAX), object, dimension, texts);
+                self.of_object(
+                    ("dimensions", STORED_DIMENSIONS_MAX),
+                    object,
+                    dimension,
+                    texts,
+                );
             }
         }
     }

@@ -146,6 +146,7 @@ impl Query for MeterQuery {
             | MeterQuestion::Names(_)
             | MeterQuestion::NamesIn(_)
             | MeterQuestion::Totals(_)
+            | MeterQuestion::Reserving(..)
             | MeterQuestion::List(_) => true,
         }
     }
@@ -199,6 +200,7 @@ impl Query for MeterQuery {
             }
             // The answer does not say which tenant each name belongs to.
             MeterQuestion::NamesIn(_) => false,
+            MeterQuestion::Reserving(..) => found.reserving.iter().any(is_selected),
             MeterQuestion::Names(tenant) => !found.names.is_empty() && is_selected(tenant),
             MeterQuestion::Versions(tenant, _) => {
                 !(found.versions.is_empty() && found.expired.is_empty()) && is_selected(tenant)
@@ -223,7 +225,10 @@ impl Query for MeterQuery {
                     && asked.filter.is_empty()
                     && self.question.tenant().is_some()
             }
-            MeterQuestion::Names(_) | MeterQuestion::NamesIn(_) | MeterQuestion::List(_) => false,
+            MeterQuestion::Names(_)
+            | MeterQuestion::NamesIn(_)
+            | MeterQuestion::Reserving(..)
+            | MeterQuestion::List(_) => false,
         }
     }
 

@@ -18,7 +18,7 @@ use crate::verify::recount;
 use crate::{Store, StoreError, StoreReader};
 use headcount_model::{
     Aggregate, DistinctOf, GroupName, ItemHash, ListOf, Measure, MeterPageQuery, MeterQuestion,
-    Order, Partitioning, Period, Quarter, TenantItems, TenantSpan, UsageKind, Version,
+    Order, Partitioning, Period, Quarter, Subset, TenantItems, TenantSpan, UsageKind, Version,
 };
 use headcount_replication::{Generation, KeptGeneration, Position};
 
@@ -251,6 +251,7 @@ fn read_meter(reader: &impl StoreReader, period: &Period) -> Result<(), StoreErr
             instants_ms: Vec::new(),
             by: vec!["d".to_owned(); by],
             filter: Default::default(),
+            subset: Subset::Usage,
             after: None,
             limits: (2, 2),
             top: None,

@@ -28,8 +28,8 @@ pub struct CommittedState {
     pub(crate) erased: Arc<ErasedTenants>,
     /// The greatest horizon among the keys.
     pub(crate) horizon: Horizon,
-    /// Whether any reading may be extended. Stored in the manifest, not in a checkpoint.
-    pub(crate) has_extended: bool,
+    /// Whether any reading may be provisional. Stored in the manifest, not in a checkpoint.
+    pub(crate) has_provisional: bool,
     /// How often names were reopened since the store was opened. Only a reopening lets a removed
     /// key be inserted again.
     pub(crate) reopenings: u64,
@@ -59,7 +59,7 @@ impl CommittedState {
             totals: KeyTotals::of_ids(items),
             erased: Arc::default(),
             horizon: Horizon::NONE,
-            has_extended: false,
+            has_provisional: false,
             reopenings: 0,
             position: position.into(),
             commits: 0,
@@ -133,9 +133,9 @@ impl CommittedState {
         self.totals.reading_ids
     }
 
-    /// Whether any reading may be [extended](GroupName::is_extended).
-    pub fn has_extended(&self) -> bool {
-        self.has_extended
+    /// Whether any reading may be [provisional](GroupName::is_provisional).
+    pub fn has_provisional(&self) -> bool {
+        self.has_provisional
     }
 
     /// The number of keys of all kinds.
@@ -186,7 +186,7 @@ impl CommittedState {
         self.commits += 1;
         self.tenants.add(staged.tenants());
         self.totals += staged.added_totals(tenants);
-        self.has_extended = self.has_extended || staged.has_extended();
+        self.has_provisional = self.has_provisional || staged.has_provisional();
         self.horizon = self.horizon.max(staged.horizon());
         if !staged.erased().is_empty() {
             Arc::make_mut(&mut self.erased).extend(staged.erased().iter().cloned());

@@ -134,9 +134,11 @@ impl WriteBatch {
         &self.readings
     }
 
-    /// Whether any staged reading [is extended](GroupName::is_extended).
-    pub(crate) fn has_extended(&self) -> bool {
-        self.readings.iter().any(|(group, _)| group.is_extended())
+    /// Whether any staged reading [is provisional](GroupName::is_provisional).
+    pub(crate) fn has_provisional(&self) -> bool {
+        self.readings
+            .iter()
+            .any(|(group, _)| group.is_provisional())
     }
 
     /// Records an applied batch.

@@ -487,6 +487,7 @@ mod tests {
             instants_ms: Vec::new(),
             by: vec!["user".to_owned(), "model\\".to_owned()],
             filter: Default::default(),
+            subset: headcount_model::Subset::Usage,
             after: Some(PageEnd::after(first.clone())),
             limits: (2, 2),
             top: None,

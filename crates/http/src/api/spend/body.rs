@@ -1,7 +1,8 @@
-//! Parses the body of a spend.
+//! Parses the body of a spend or a reservation.
 //!
 //! Invariant: the reading is parsed as for `POST /readings`, and a limit as the query of a meter.
-//! The reading counts in each of its limits, so a mistyped name cannot disable a limit.
+//! The reading has the meter and the dimensions of each limit, so a mistyped name cannot disable a
+//! limit.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,6 +11,7 @@ use jiff::tz::TimeZone;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::SpendKind;
 use crate::api::metering::reading_list::BEGINNING;
 use crate::app::App;
 use crate::body::memory_budget::SMALL_BYTES;
@@ -19,19 +21,18 @@ use crate::request::known::{TZ, WHERE};
 use crate::request::meter_query;
 use crate::request::params::QueryParams;
 use headcount_calendar::{Asked, Resolution, Schedule};
-use headcount_coordinator::spend::{Limit, LimitMeasure, Scope, Spend};
-use headcount_model::{BYTE_ORDER_MARK, Decimal, VersionParts};
+use headcount_coordinator::spend::{Limit, LimitMeasure, Mismatch, Scope, Spend};
+use headcount_model::{BYTE_ORDER_MARK, Decimal, Version, VersionParts};
 use headcount_parse::{EmbeddedReading, Findings, ItemError, ParseError, ValidReading};
 use headcount_runtime::clock::now_ms;
 
 /// The most limits of a spend.
-pub(super) const LIMITS_MAX: usize = 4;
+pub(super) const LIMITS_MAX: usize = 16;
+/// The default and the greatest number of seconds after which an estimate is released.
+pub(super) const RELEASE_AFTER_DEFAULT_S: f64 = 3_600.0;
+pub(super) const RELEASE_AFTER_MAX_S: f64 = 365.0 * 86_400.0;
 /// The end of a period without `to`.
 const OPEN_END: &str = "9999-01-01";
-
-const LIFTED_CAP: &str = "this cap is on the meter of a balance, so each purchase, as a negative \
-    amount, would lift it. Put the cap on a second meter that purchases leave out, or give it a \
-    where that purchases do not match";
 
 /// The most unknown fields that an error lists.
 const LISTED_FIELDS_MAX: usize = 8;
@@ -56,6 +57,12 @@ const SPEND: Expected = Expected {
     array: "limits",
 };
 
+const RESERVATION: Expected = Expected {
+    what: "a reservation",
+    optional: &["dimensions", "release_after_s"],
+    ..SPEND
+};
+
 const LIMIT: Expected = Expected {
     what: "a limit",
     required: &["meter", "max"],
@@ -63,7 +70,7 @@ const LIMIT: Expected = Expected {
     array: "where",
 };
 
-/// The fields of a spend.
+/// The fields of a spend or a reservation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Fields<'b> {
@@ -74,6 +81,7 @@ struct Fields<'b> {
     values: &'b RawValue,
     dimensions: Option<&'b RawValue>,
     limits: Vec<&'b RawValue>,
+    release_after_s: Option<&'b RawValue>,
 }
 
 #[derive(Deserialize)]
@@ -225,15 +233,18 @@ fn limit_of(raw: &RawValue, reading: VersionParts<'_>) -> Result<Limit, String> 
     let fields: LimitFields<'_> = object(&LIMIT, raw.get())?;
     let max = Decimal::sum(&text(fields.max)).map_err(|error| format!("max {error}"))?;
     let scope = scope_of(fields).map_err(|problem| problem.kind_and_detail().1)?;
-    let checked = scope.check(reading);
-    checked.map_err(|why| format!("the reading must count in each of its limits, but {why}"))?;
-    Ok(Limit::new(scope, max))
+    match scope.check(reading) {
+        Ok(()) | Err(Mismatch::OtherReadings) => Ok(Limit::new(scope, max)),
+        Err(why) => Err(format!(
+            "the reading must count in each of its limits, but {why}"
+        )),
+    }
 }
 
 /// Splits a body into its fields.
-fn split(body: &[u8]) -> Result<Fields<'_>, Problem> {
+fn split<'b>(expected: &Expected, body: &'b [u8]) -> Result<Fields<'b>, Problem> {
     if let Ok(json) = str::from_utf8(body)
-        && let Ok(fields) = object(&SPEND, json)
+        && let Ok(fields) = object(expected, json)
     {
         return Ok(fields);
     }
@@ -242,16 +253,20 @@ fn split(body: &[u8]) -> Result<Fields<'_>, Problem> {
         line: None,
         detail: format!("The body is not valid JSON: {error}"),
     })?;
-    object(&SPEND, raw.get()).map_err(|detail| invalid("", detail))
+    object(expected, raw.get()).map_err(|detail| invalid("", detail))
 }
 
-fn fields_of(body: &[u8]) -> Result<Fields<'_>, Problem> {
+fn fields_of(kind: SpendKind, body: &[u8]) -> Result<Fields<'_>, Problem> {
     if body.len() > SMALL_BYTES {
         return Err(Problem::too_large(format!(
             "A spend may have at most {SMALL_BYTES} bytes. Send one reading, with fewer filters."
         )));
     }
     let fields = split(
+        match kind {
+            SpendKind::Final => &SPEND,
+            SpendKind::Estimate => &RESERVATION,
+        },
         body.strip_prefix(BYTE_ORDER_MARK.as_bytes())
             .unwrap_or(body),
     )?;
@@ -260,24 +275,49 @@ fn fields_of(body: &[u8]) -> Result<Fields<'_>, Problem> {
             "/time",
             "time must be given, so that a retry has the same time",
         ))
-    } else if !(1..=LIMITS_MAX).contains(&fields.limits.len()) {
+    } else if kind == SpendKind::Final && fields.release_after_s.is_some() {
+        Err(invalid(
+            "/release_after_s",
+            "a spend is never released; to store an estimate, use POST /reserve",
+        ))
+    } else if fields.limits.len() > LIMITS_MAX {
         Err(invalid(
             "/limits",
-            format!("limits must have 1 to {LIMITS_MAX} limits"),
+            format!("limits must have at most {LIMITS_MAX} limits"),
         ))
     } else {
         Ok(fields)
     }
 }
 
+/// The estimate that a reservation stores for `reading`.
+fn estimate_of(reading: &Version, release_after_s: Option<&RawValue>) -> Result<Version, Problem> {
+    let seconds = release_after_s.map_or(Some(RELEASE_AFTER_DEFAULT_S), |it| text(it).parse().ok());
+    let Some(seconds) = seconds.filter(|it| *it > 0.0 && *it <= RELEASE_AFTER_MAX_S) else {
+        let rule =
+            format!("must be a number of seconds above 0, and at most {RELEASE_AFTER_MAX_S}");
+        return Err(invalid(
+            "/release_after_s",
+            format!("release_after_s {rule}"),
+        ));
+    };
+    if reading.parts().amounts().any(|it| it < Decimal::ZERO) {
+        let why = "an estimate must not be negative, because it would free quota";
+        return Err(invalid("/values", why));
+    }
+    let estimate = reading.as_estimate(now_ms() + (seconds * 1e3) as u64);
+    estimate.map_err(|why| invalid("/values", format!("values {why}")))
+}
+
 /// Parses a spend of a tenant that `grant` may access.
 pub(super) fn parse(
     app: &App,
     grant: &Grant,
+    kind: SpendKind,
     body: &[u8],
     findings: &mut Findings,
 ) -> Result<Spend, Problem> {
-    let fields = fields_of(body)?;
+    let fields = fields_of(kind, body)?;
     let reading = EmbeddedReading {
         tenant: fields.tenant,
         id: fields.id,
@@ -298,14 +338,14 @@ pub(super) fn parse(
     {
         reading.validate(now_ms(), Some(&erased), findings)?;
     }
+    let version = match kind {
+        SpendKind::Final => version,
+        SpendKind::Estimate => estimate_of(&version, fields.release_after_s)?,
+    };
     let parts = version.parts();
     let limits = fields.limits.iter().enumerate().map(|(at, raw)| {
         limit_of(raw, parts).map_err(|detail| invalid(&format!("/limits/{at}"), detail))
     });
     let limits: Vec<Limit> = limits.collect::<Result<_, _>>()?;
-    let is_lifted = |cap: &Limit| limits.iter().any(|balance| cap.is_lifted_by(balance));
-    if let Some(at) = limits.iter().position(is_lifted) {
-        return Err(invalid(&format!("/limits/{at}"), LIFTED_CAP));
-    }
     Ok(Spend::new(tenant, id, version, limits).keeping_id(app.keeps_reading_ids))
 }

@@ -1,4 +1,4 @@
-//! `POST /spend`: stores a reading only if it fits its limits.
+//! `POST /spend` and `POST /reserve`: store a reading or an estimate only if it fits its limits.
 //!
 //! Invariant: a 4xx stores nothing, and only a key that may read the tenant learns a total.
 
@@ -22,7 +22,7 @@ use utoipa_axum::routes;
 use self::outcomes::Outcomes;
 use self::problems::{erased, undecided};
 use self::response::Failure;
-use self::schema::{LimitExceeded, SpendBody, Spent};
+use self::schema::{LimitExceeded, ReserveBody, SpendBody, Spent};
 use super::clock;
 use super::ids::items::PostProblems;
 use super::ids::usage::key_name;
@@ -39,11 +39,26 @@ use headcount_coordinator::spend::{Spend, Spender};
 use headcount_parse::Findings;
 
 pub(crate) const SPEND_ROUTE: &str = "/spend";
+pub(crate) const RESERVE_ROUTE: &str = "/reserve";
 
-/// The route. Also makes its metric appear with 0.
+/// What a request stores if it is admitted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SpendKind {
+    /// A reading, by `POST /spend`.
+    Final,
+    /// An estimate, by `POST /reserve`.
+    Estimate,
+}
+
+/// The route of spends. Also makes its metric appear with 0.
 pub(super) fn route() -> UtoipaMethodRouter<Arc<App>> {
     Outcomes::register();
     routes!(post_spend)
+}
+
+/// The route of reservations.
+pub(super) fn reserve_route() -> UtoipaMethodRouter<Arc<App>> {
+    routes!(post_reserve)
 }
 
 /// Stores a reading only if it fits its limits.
@@ -92,14 +107,58 @@ async fn post_spend(
         app: &app,
         grant: &grant,
         caller: &caller,
+        kind: SpendKind::Final,
     };
-    request.check_head(&query, &headers)?;
-    let spend = {
-        let received = app.bodies.receive(grant.client(), body).await;
-        let (body, _permit) = received.map_err(|problem| request.flag(problem))?;
-        request.parse(&body)?
+    request.answer(&query, &headers, body).await
+}
+
+/// Holds quota for an estimate, only if the estimate fits its limits.
+///
+/// A reservation is decided like a spend, but its estimate counts only in limits. Any reading with
+/// the same id settles it, meter by meter, and a reading of zeros cancels it. The service releases
+/// what is not settled after `release_after_s`. A later settlement is still billed.
+///
+/// After a 503 or a lost connection the estimate may count. Send the same reservation again.
+#[utoipa::path(
+    post,
+    path = RESERVE_ROUTE,
+    tag = "meters",
+    params(HeldParam),
+    request_body(content = ReserveBody, description = "An estimate with its limits, uncompressed."),
+    responses(
+        (status = 200, description = "The estimate is durable. Serve the request.", body = Spent),
+        (
+            status = 402,
+            description = "A limit is exceeded. The id may be tried again later.",
+            body = LimitExceeded,
+            content_type = PROBLEM_JSON,
+        ),
+        (
+            status = 409,
+            description = "The id has a reading or another estimate, or is released or voided.",
+            body = Problem,
+            content_type = PROBLEM_JSON,
+        ),
+        PostProblems,
+        ExpiredPeriod,
+        KeyProblems,
+    ),
+)]
+async fn post_reserve(
+    State(app): State<Arc<App>>,
+    caller: Caller,
+    grant: Grant,
+    query: QueryParams,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Whole, Failure> {
+    let request = SpendRequest {
+        app: &app,
+        grant: &grant,
+        caller: &caller,
+        kind: SpendKind::Estimate,
     };
-    request.decide(spend, &headers).await.map(whole)
+    request.answer(&query, &headers, body).await
 }
 
 /// The steps of a spend, which the router and the fast path share.
@@ -108,9 +167,26 @@ pub(crate) struct SpendRequest<'a> {
     pub(crate) app: &'a Arc<App>,
     pub(crate) grant: &'a Grant,
     pub(crate) caller: &'a Caller,
+    pub(crate) kind: SpendKind,
 }
 
 impl SpendRequest<'_> {
+    /// Handles a spend that has come through the router.
+    async fn answer(
+        self,
+        query: &QueryParams,
+        headers: &HeaderMap,
+        body: Body,
+    ) -> Result<Whole, Failure> {
+        self.check_head(query, headers)?;
+        let spend = {
+            let received = self.app.bodies.receive(self.grant.client(), body).await;
+            let (body, _permit) = received.map_err(|problem| self.flag(problem))?;
+            self.parse(&body)?
+        };
+        self.decide(spend, headers).await.map(whole)
+    }
+
     /// Handles a spend on the fast path, and returns the JSON response.
     pub(crate) async fn answer_buffered(
         self,
@@ -167,7 +243,7 @@ impl SpendRequest<'_> {
     fn parse(self, body: &[u8]) -> Result<Spend, Problem> {
         let Self { app, grant, .. } = self;
         let mut findings = Findings::default();
-        body::parse(app, grant, body, &mut findings)
+        body::parse(app, grant, self.kind, body, &mut findings)
             .inspect_err(|problem| app.flagged.refused_spend(grant, problem, &findings))
     }
 
@@ -179,6 +255,7 @@ impl SpendRequest<'_> {
         }
         grant.take_items(1)?;
         let (began, tenant) = (Instant::now(), spend.tenant().clone());
+        let skipped = spend.skipped_limits();
         let spender = Spender {
             key: key_name(grant),
             sender: Some(grant.sender()),
@@ -190,7 +267,7 @@ impl SpendRequest<'_> {
         let took = began.elapsed();
         outcomes::record(&decided, took);
         self.note_end(took);
-        response::render(decided?, HeldTokens::of(headers))
+        response::render(decided?, skipped, HeldTokens::of(headers))
     }
 }
 

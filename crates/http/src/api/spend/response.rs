@@ -41,10 +41,16 @@ impl IntoResponse for Failure {
     }
 }
 
-/// Returns the JSON for a spend whose reading counts.
-pub(super) fn render(decided: Decided, earlier: HeldTokens) -> Result<Bytes, Failure> {
+/// Returns the JSON for a spend whose reading counts. `skipped` has an element for each limit.
+pub(super) fn render(
+    decided: Decided,
+    skipped: Vec<bool>,
+    earlier: HeldTokens,
+) -> Result<Bytes, Failure> {
     let (decision, token) = (decided.decision, decided.token);
-    let limits = decision.limits.into_iter().map(Into::into).collect();
+    let limits = (decision.limits.into_iter().zip(skipped))
+        .map(|(standing, skipped)| LimitState::new(standing, skipped))
+        .collect();
     match decision.verdict {
         Verdict::Admitted | Verdict::Repeat => Ok(to_json(&Spent {
             repeat: decision.verdict == Verdict::Repeat,
@@ -54,9 +60,9 @@ pub(super) fn render(decided: Decided, earlier: HeldTokens) -> Result<Bytes, Fai
         })),
         Verdict::Refused => Err(Failure::Exceeded(limits)),
         Verdict::IdUsed => Err(Failure::Problem(Problem::id_used(
-            "Nothing was stored: the id is voided, or has another or an expired reading in one of \
-             these meters. Use a new id for a new spend, and POST /readings with revision 2 to \
-             settle a spend.",
+            "Nothing was stored: the id is voided, or one of these meters has another reading, an \
+             estimate, or an expired or released one. Use a new id for a new request, and \
+             POST /readings to settle a reservation or to correct a spend.",
         ))),
     }
 }

@@ -1,14 +1,14 @@
-//! The answers to a spend, and the OpenAPI schema of its body.
+//! The answers to a spend, and the OpenAPI schemas of the bodies.
 //!
-//! Invariant: the body's schema is derived from the schema of a reading.
+//! Invariant: a body's schema is derived from the schema of a reading.
 
 use serde::Serialize;
 use serde_json::json;
 use utoipa::openapi::RefOr;
-use utoipa::openapi::schema::{AnyOfBuilder, ArrayBuilder, Schema, Type};
+use utoipa::openapi::schema::{AnyOfBuilder, ArrayBuilder, ObjectBuilder, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
-use super::body::LIMITS_MAX;
+use super::body::{LIMITS_MAX, RELEASE_AFTER_DEFAULT_S, RELEASE_AFTER_MAX_S};
 use crate::api::post::reading_schema::{Reading, any_of};
 use crate::error::Problem;
 use headcount_coordinator::spend::Standing;
@@ -52,19 +52,24 @@ pub(crate) struct LimitState {
     remaining: Decimal,
     /// Whether the reading would have raised the total, to more than `max`.
     exceeded: bool,
+    /// `true` if `where` names another value than the reading has; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    skipped: bool,
 }
 
-impl From<Standing> for LimitState {
-    fn from(standing: Standing) -> Self {
+impl LimitState {
+    pub(super) fn new(standing: Standing, skipped: bool) -> Self {
         Self {
             total: standing.total,
             remaining: standing.remaining,
             exceeded: standing.exceeded,
+            skipped,
         }
     }
 }
 
-/// A limit on a total of the tenant. The reading must count in that total.
+/// A limit on a total of the tenant. The reading must have its meter and its dimensions.
 #[derive(ToSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
@@ -110,7 +115,7 @@ impl PartialSchema for SpendBody {
         let mut schema = Reading::schema();
         if let RefOr::T(Schema::Object(spend)) = &mut schema {
             let limits = ArrayBuilder::new().items(Limit::schema());
-            let limits = limits.min_items(Some(1)).max_items(Some(LIMITS_MAX));
+            let limits = limits.max_items(Some(LIMITS_MAX));
             spend.properties.retain(|name, _| name != "revision");
             spend.properties.insert("limits".to_owned(), limits.into());
             spend.required.extend(["time", "limits"].map(str::to_owned));
@@ -122,6 +127,28 @@ impl PartialSchema for SpendBody {
                 "values": {"tokens": 800},
                 "limits": [{"meter": "tokens", "max": 1000, "from": "2025-05-01"}],
             })];
+        }
+        schema
+    }
+}
+
+/// An estimate with its limits.
+pub(super) struct ReserveBody;
+
+impl ToSchema for ReserveBody {}
+
+impl PartialSchema for ReserveBody {
+    fn schema() -> RefOr<Schema> {
+        let mut schema = SpendBody::schema();
+        if let RefOr::T(Schema::Object(reservation)) = &mut schema {
+            let seconds = ObjectBuilder::new()
+                .schema_type(Type::Number)
+                .exclusive_minimum(Some(0))
+                .maximum(Some(RELEASE_AFTER_MAX_S))
+                .default(Some(RELEASE_AFTER_DEFAULT_S.into()))
+                .description(Some("When to release the estimate, in seconds from now."));
+            (reservation.properties).insert("release_after_s".to_owned(), seconds.into());
+            reservation.description = Some("An estimate with its limits.".to_owned());
         }
         schema
     }

@@ -31,7 +31,7 @@ use super::numbers::{self, Short, length, put_bytes};
 use super::texts::{TextEncoder, Texts};
 use super::{Chunk, Kind, Slot, meters_of, names_of, wide};
 use crate::util::bytes::{Cursor, put_varint};
-use headcount_model::{DIMENSION_BYTES_MAX, DIMENSIONS_MAX, VERSION_BYTES_MAX};
+use headcount_model::{DIMENSION_BYTES_MAX, STORED_DIMENSIONS_MAX, VERSION_BYTES_MAX};
 
 const MARKER: u8 = 0;
 /// A row takes at least one byte, except in summaries without sums. A chunk has fewer such rows.
@@ -205,7 +205,7 @@ impl FixedColumns {
         let are_valid = |shapes: &Texts| {
             shapes
                 .iter()
-                .all(|shape| names_of(shape).count() <= DIMENSIONS_MAX)
+                .all(|shape| names_of(shape).count() <= STORED_DIMENSIONS_MAX)
         };
         let mut fixed = Self {
             shapes: Texts::take(cursor, shapes, VERSION_BYTES_MAX).filter(are_valid)?,
@@ -360,7 +360,8 @@ mod tests {
             let lacks_e = vec![(0, [""].into())];
             let (value, digest) = (Some(Field::Value), Some(Field::Digest));
             for (field, filter) in [(value, vec![]), (value, lacks_e), (digest, vec![])] {
-                let wanted = Wanted { meter: "b", names: vec!["e", "f", "d"], filter, field };
+                let names = vec!["e", "f", "d"];
+                let wanted = Wanted { meter: "b", names, filter, field, ..Wanted::default() };
                 let projected = wanted.decode(&bytes, Kind::Line).expect("decoded");
                 prop_assert_eq!(rows_of(&projected), rows_of(&wanted.project(&chunk, Kind::Line)));
                 let part = at.index(chunk.len())..chunk.len();

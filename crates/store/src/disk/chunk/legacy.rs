@@ -105,6 +105,7 @@ fn upgraded_summary<'r>(row: ChunkRow<'r>, buffer: &'r mut Vec<u8>) -> ChunkRow<
         detail: Detail::of(row.revision),
         is_positive: false,
         has_digests: false,
+        is_unmarked: false,
     };
     buffer.clear();
     for sum in amounts::all(row.amounts) {

@@ -30,7 +30,8 @@ use std::ops::Range;
 
 use self::dictionary::Dictionary;
 use headcount_model::{
-    Decimal, ITEM_ID_CHARS_MAX, ItemHash, Version, VersionParts, names_in, texts_in,
+    Decimal, ITEM_ID_CHARS_MAX, ItemHash, Labels, Precedence, Version, VersionParts, names_in,
+    texts_in,
 };
 
 /// The maximum size of an id.
@@ -180,10 +181,24 @@ impl<'c> ChunkRow<'c> {
 
     /// The order of the rows' [versions](Version), without building them. Neither may be a void.
     fn cmp_versions(&self, other: &ChunkRow<'_>) -> Ordering {
-        (other.revision.cmp(&self.revision))
+        (other.precedence().cmp(&self.precedence()))
             .then(self.time_ms.cmp(&other.time_ms))
             .then_with(|| self.values().cmp(other.values()))
             .then_with(|| self.dimensions().cmp(other.dimensions()))
+    }
+
+    #[inline]
+    pub(crate) fn labels(&self) -> Labels<'c> {
+        let (meters, names) = self.shape.split_once('/').unwrap_or_default();
+        Labels {
+            meters,
+            names,
+            texts: self.texts,
+        }
+    }
+
+    fn precedence(&self) -> Precedence {
+        Precedence::of(self.revision, self.labels().names)
     }
 
     fn values(&self) -> impl Iterator<Item = (&str, Decimal)> {

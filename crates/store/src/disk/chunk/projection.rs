@@ -11,19 +11,22 @@ use hashbrown::HashSet;
 use super::codec::{Columns, Decoder, FixedColumns, Part, decode_dimension, is_legacy};
 use super::dimensions::{Column, Schema};
 use super::numbers::{Short, take_bytes};
-use super::summary::{Field, SummaryRange};
+use super::summary::{Detail, Field, SummaryRange};
 use super::texts::Texts;
 use super::{Chunk, Kind, Slot, amounts, meters_of, names_of, wide};
 use crate::util::bytes::Cursor;
-use headcount_model::{Decimal, EntryHasher, texts_in};
+use headcount_model::{Decimal, EntryHasher, Precedence, Subset, has_mark, texts_in};
 
 /// The columns that a query needs.
+#[derive(Default)]
 pub(crate) struct Wanted<'q> {
     pub(crate) meter: &'q str,
     /// The dimensions, each once.
     pub(crate) names: Vec<&'q str>,
     /// The allowed texts of some dimensions, which are given as indexes of `names`.
     pub(crate) filter: Vec<(usize, HashSet<&'q str>)>,
+    /// The lines that may match. Summaries are not tested: see [`Projection::estimates`].
+    pub(crate) subset: Subset,
     /// What to put into [`Projection::values`], if anything.
     pub(crate) field: Option<Field>,
 }
@@ -73,6 +76,15 @@ impl Dimension {
     }
 }
 
+/// Which lines of a row are estimates, as far as its shape shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Estimates {
+    None,
+    /// The row has only the mark that a sender can set, or is a summary without dimensions.
+    Unknown,
+    All,
+}
+
 /// See the module documentation. Each column has one element per row.
 pub(crate) struct Projection {
     pub(crate) kind: Kind,
@@ -80,7 +92,8 @@ pub(crate) struct Projection {
     revisions: Short<u64>,
     pub(crate) counts: Short<i64>,
     pub(crate) has_meter: Short<bool>,
-    /// Whether the row has the meter and passes the filter.
+    pub(crate) estimates: Short<Estimates>,
+    /// Whether the row has the meter, passes the filter, and is in the subset.
     pub(crate) matches: Short<bool>,
     /// Ends at the last row that [has a value](Self::has_value), and is 0 for the other rows. A
     /// negative line has the value of the line that it cancels.
@@ -139,6 +152,7 @@ impl Part for Projection {
             revisions: Short::from(&self.revisions[rows.clone()]),
             counts: Short::from(&self.counts[rows.clone()]),
             has_meter: Short::from(&self.has_meter[rows.clone()]),
+            estimates: Short::from(&self.estimates[rows.clone()]),
             matches: Short::from(&self.matches[rows.clone()]),
             values: self.values.get(valued).unwrap_or_default().to_vec(),
             dimensions: self.dimensions.iter().map(dimension).collect(),
@@ -150,6 +164,21 @@ impl Wanted<'_> {
     /// Whether the values must be computed from whole rows.
     fn hashes_rows(&self, kind: Kind) -> bool {
         self.field == Some(Field::Digest) && kind != Kind::Summary
+    }
+
+    /// Whether the subset may lack some lines of a chunk, which then are tested as whole rows.
+    fn may_lack_lines<'s>(
+        &self,
+        mut shapes: impl Iterator<Item = &'s str>,
+        revisions: &[u64],
+        kind: Kind,
+    ) -> bool {
+        let may_lack = |shape: &str| {
+            let (_, names) = shape.split_once('/').unwrap_or_default();
+            (self.subset.may_lack_names(names))
+                && (revisions.iter()).any(|revision| self.subset.may_lack(*revision, names))
+        };
+        kind == Kind::Line && !self.subset.is_all() && shapes.any(may_lack)
     }
 
     /// For each shape that has the meter, the index of the wanted amount.
@@ -205,6 +234,7 @@ impl Wanted<'_> {
             .iter()
             .map(|name| dimension_of(chunk, part, name));
         let dimensions: Vec<_> = dimensions.collect();
+        let shapes_and_revisions = part.iter().map(|it| (it.shape as usize, it.revision));
         let mut rows = Projection {
             kind,
             times_ms: slots.clone().map(|slot| slot.time_ms).collect(),
@@ -212,9 +242,17 @@ impl Wanted<'_> {
             counts: slots.map(|slot| slot.count).collect(),
             matches: self.matches(&has_meter, &dimensions),
             has_meter,
+            estimates: estimates_of(chunk.shapes(), shapes_and_revisions, kind),
             values: Vec::new(),
             dimensions,
         };
+        if self.may_lack_lines(chunk.shapes(), &rows.revisions, kind) {
+            for (at, matches) in rows.matches.iter_mut().enumerate() {
+                let row = chunk.row(first + at);
+                let entry = (row.revision, row.labels());
+                *matches &= (self.subset).has_entry(self.meter, entry, amounts::all(row.amounts));
+            }
+        }
         let mut hasher = self.hashes_rows(kind).then(EntryHasher::default);
         let value = |at: usize| {
             let index = indexes[part[at].shape as usize].filter(|_| rows.has_value(at))?;
@@ -263,6 +301,28 @@ impl Wanted<'_> {
     }
 }
 
+/// Computes [`Projection::estimates`] from the shape and the revision of each row.
+fn estimates_of<'s>(
+    shapes: impl Iterator<Item = &'s str>,
+    rows: impl Iterator<Item = (usize, u64)>,
+    kind: Kind,
+) -> Short<Estimates> {
+    let of_shape = |shape: &str| match shape.split_once('/') {
+        _ if !has_mark(shape) => Estimates::None,
+        Some((_, names)) if Precedence::of(0, names) == Precedence::Estimate => Estimates::All,
+        _ => Estimates::Unknown,
+    };
+    let of_shapes = Short::from_iter(shapes.map(of_shape));
+    if kind != Kind::Summary {
+        return rows.map(|(shape, _)| of_shapes[shape]).collect();
+    }
+    let of_summary = |(shape, revision): (usize, u64)| match SummaryRange::of(0, revision) {
+        range if range.detail == Detail::Dimensions || range.is_unmarked => of_shapes[shape],
+        _ => Estimates::Unknown,
+    };
+    rows.map(of_summary).collect()
+}
+
 fn dimension_of(chunk: &Chunk, part: &[Slot], name: &str) -> Dimension {
     let position = |shape| names_of(shape).position(|other| other == name);
     let positions = Short::from_iter(chunk.shapes().map(position));
@@ -299,15 +359,21 @@ impl Decoder for Wanted<'_> {
         }
         let cursor = &mut Cursor::new(bytes);
         let (fixed, mut packed) = (FixedColumns::take(cursor, kind)?, take_bytes(cursor)?);
+        if self.may_lack_lines(fixed.shapes.iter(), &fixed.revisions, kind) {
+            return Some(self.project(&Columns::Versions.decode(bytes, kind)?, kind));
+        }
         let indexes = self.indexes(fixed.shapes.iter(), kind);
         let has_meter = fixed.shape_of.iter().map(|shape| indexes[*shape].is_some());
         let has_meter: Short<_> = has_meter.collect();
         let dimensions = self.take_dimensions(cursor, &fixed)?;
         let amounts_per_row = fixed.amounts_per_row(kind);
+        let shapes_and_revisions =
+            (fixed.shape_of.iter().copied()).zip(fixed.revisions.iter().copied());
         let mut rows = Projection {
             kind,
             matches: self.matches(&has_meter, &dimensions),
             has_meter,
+            estimates: estimates_of(fixed.shapes.iter(), shapes_and_revisions, kind),
             dimensions,
             times_ms: fixed.times_ms,
             revisions: fixed.revisions,

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 use crate::disk::chunk::ChunkRow;
 use headcount_model::{
     GroupName, Horizon, ItemHash, TenantItems, TenantName, Version, VersionParts, Versions,
+    is_listed_alone,
 };
 
 /// See the module documentation.
@@ -98,10 +99,9 @@ impl Record {
         (other.versions.unordered()).for_each(|version| self.add(version, other.id()));
     }
 
-    /// See [`GroupName::is_extended`].
-    pub(crate) fn is_extended(&self) -> bool {
-        let mut versions = self.versions.unordered();
-        self.id.is_some() || versions.any(|version| version.parts().exceeds_former_limits())
+    /// Whether any version [is provisional](Version::is_provisional).
+    pub(crate) fn has_provisional(&self) -> bool {
+        self.versions.unordered().any(Version::is_provisional)
     }
 
     /// The approximate size of its versions as text, each with the id.
@@ -250,7 +250,7 @@ impl Change {
             hash: self.hash,
             group: GroupName::of_reading(self.tenant.tenant(), version, self.after.id.as_deref()),
             has_id: self.after.id.is_some(),
-            has_line: !version.is_void(),
+            has_line: is_listed_alone(version.as_str()),
         })
     }
 
@@ -305,7 +305,7 @@ pub(crate) struct FirstVersion {
     pub(crate) group: GroupName,
     /// Whether the group has the text of the id.
     pub(crate) has_id: bool,
-    /// `false` for a void, and where only records are kept.
+    /// `false` for a void and a release, and where only records are kept.
     pub(crate) has_line: bool,
 }
 

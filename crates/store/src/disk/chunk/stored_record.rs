@@ -7,7 +7,8 @@
 //! [`NARROW_ROWS_MAX`] rows of it. A reading competes only with the versions that count in its own
 //! meters. The lines of those rivals depend on which of their other meters they count in. So the
 //! part has the winners of both sets of meters, which two passes over the rows find. For a void, it
-//! has a plain list of all entries instead of the second set.
+//! has a plain list of all entries instead of the second set. A reservation's trace decides which
+//! versions are listed, so an id that has one, or gets one, is read whole.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -112,6 +113,9 @@ impl StoredRecord {
         if self.narrow.versions.is_void() {
             return self.narrow;
         }
+        if self.narrow.has_provisional() || incoming.iter().any(|(new, _)| new.is_provisional()) {
+            return self.into_whole();
+        }
         if incoming.iter().any(|(new, _)| new.is_void()) {
             return self.with_all_entries();
         }
@@ -141,13 +145,15 @@ impl StoredRecord {
     }
 
     /// Adds the first wide row of each of `meters` to `narrow`. Also adds what concerns the whole
-    /// id: its text, its void, and any one version, which shows that the id is known.
+    /// id: its text, its void, its provisional versions, and any one version, which shows that the
+    /// id is known.
     fn add_winners<'m>(&mut self, meters: impl Iterator<Item = &'m str>) {
         let (record, mut candidates) = (&mut self.narrow, Chunk::default());
         let mut winners =
             HashMap::<&str, Option<usize>>::from_iter(meters.map(|meter| (meter, None)));
         let mut visit = |row: &ChunkRow<'_>| {
-            if row.shape.is_empty() || record.versions.is_empty() {
+            let concerns_all = row.shape.is_empty() || row.precedence().is_provisional();
+            if concerns_all || record.versions.is_empty() {
                 record.add_row(row);
             }
             record.add_id(row.id);

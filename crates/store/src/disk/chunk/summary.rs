@@ -12,6 +12,7 @@
 //! | shape, dimensions | the group's. A dropped dimension keeps its name, and has an empty text |
 //! | time | the time of the range's last line |
 //! | revision | 16 times the milliseconds since the first line, plus the [`Detail`], |
+//! | | plus 2 for [`Detail::Meters`] if no line may be an estimate, |
 //! | | plus 4 if no line is negative, plus 8 if there are digests |
 //! | count | the signed number of the group's lines |
 //! | amounts | each [`Field`] of each meter |
@@ -23,7 +24,7 @@ use smallvec::SmallVec;
 
 use super::dimensions::SplitChunk;
 use super::{Chunk, ChunkRow, Kind, NO_HASH, amounts, meters_of, names_of};
-use headcount_model::{Decimal, Digest, EntryHasher, push_text, texts_in};
+use headcount_model::{Decimal, Digest, EntryHasher, has_mark, push_text, texts_in};
 
 /// The number of lines from which a summary pays off.
 pub(crate) const RANGE_LINES_MIN: usize = 256;
@@ -34,6 +35,7 @@ const LINES_PER_GROUP_MIN: usize = 4;
 /// The most dimensions that are dropped one by one. Each drop regroups the summary.
 const DROPPED_MAX: usize = 16;
 
+const METERS_UNMARKED: u64 = 3;
 const IS_POSITIVE: u64 = 4;
 const HAS_DIGESTS: u64 = 8;
 const FLAG_BITS: u32 = 4;
@@ -80,7 +82,7 @@ impl Detail {
     pub(super) fn of(revision: u64) -> Self {
         match revision & 3 {
             2 => Self::Dimensions,
-            1 => Self::Meters,
+            1 | METERS_UNMARKED => Self::Meters,
             _ => Self::Nothing,
         }
     }
@@ -96,6 +98,9 @@ pub(crate) struct SummaryRange {
     /// Whether it is known to have no negative line.
     pub(crate) is_positive: bool,
     pub(crate) has_digests: bool,
+    /// Whether it has [`Detail::Meters`], and is known to have no estimate. With more detail, the
+    /// rows' shapes show that.
+    pub(crate) is_unmarked: bool,
 }
 
 impl SummaryRange {
@@ -108,12 +113,18 @@ impl SummaryRange {
             detail: Detail::of(revision),
             is_positive: revision & IS_POSITIVE != 0,
             has_digests: revision & HAS_DIGESTS != 0,
+            is_unmarked: revision & 3 == METERS_UNMARKED,
         }
     }
 
     pub(super) fn revision(self) -> u64 {
+        let detail = if self.is_unmarked {
+            METERS_UNMARKED
+        } else {
+            self.detail as u64
+        };
         (self.last_ms.wrapping_sub(self.first_ms) << FLAG_BITS)
-            + self.detail as u64
+            + detail
             + u64::from(self.is_positive) * IS_POSITIVE
             + u64::from(self.has_digests) * HAS_DIGESTS
     }
@@ -162,7 +173,7 @@ impl Grouping {
         for slot in &lines.chunk.slots {
             let own = lines.schema.columns_of[slot.shape as usize].iter();
             let codes = own.fold(0, |codes, at| {
-                codes << 8 | columns[*at].next().unwrap_or(&0)
+                codes << 8 | u128::from(*columns[*at].next().unwrap_or(&0))
             });
             let next = known.len();
             numbers.push(*known.entry((slot.shape, codes)).or_insert(next));
@@ -216,6 +227,7 @@ pub(crate) struct Summary {
     lines: usize,
     times_ms: Option<(u64, u64)>,
     has_negative: bool,
+    has_mark: bool,
     /// `None` if the summary has no digests.
     hasher: Option<EntryHasher>,
     grouping: Grouping,
@@ -250,6 +262,7 @@ impl Summary {
         self.times_ms = Some((first_ms, last.time_ms));
         self.lines += slots.len();
         self.has_negative |= slots.iter().any(|slot| slot.count < 0);
+        self.has_mark |= lines.chunk.shapes().any(has_mark);
         let groups_max = GROUPS_MAX.min(self.lines.max(RANGE_LINES_MIN) / LINES_PER_GROUP_MIN);
         if lines.chunk.shapes.len() > groups_max && self.grouping.detail == Detail::Dimensions {
             // Each shape is a group, so dropping dimensions one by one cannot be enough.
@@ -357,6 +370,7 @@ impl Summary {
             detail: self.grouping.detail,
             is_positive: !self.has_negative,
             has_digests: self.hasher.is_some(),
+            is_unmarked: self.grouping.detail == Detail::Meters && !self.has_mark,
         };
         let (mut digests, mut packed) = (BTreeMap::<_, Digest>::new(), Vec::new());
         for ((shape, _), totals) in &self.groups {

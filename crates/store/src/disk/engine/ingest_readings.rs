@@ -20,8 +20,8 @@ pub(crate) struct IngestReadings {
     arrived: Vec<(GroupName, ItemHash)>,
     /// The readings that changed a record on arrival. Redundant readings are not spilled.
     kept: Spill,
-    /// Whether any reading [is extended](GroupName::is_extended).
-    pub(super) has_extended: bool,
+    /// Whether any reading [is provisional](GroupName::is_provisional).
+    pub(super) has_provisional: bool,
 }
 
 impl IngestReadings {
@@ -31,7 +31,7 @@ impl IngestReadings {
         group: &GroupName,
         hashes: &[ItemHash],
     ) -> Result<(), StoreError> {
-        self.has_extended = self.has_extended || group.is_extended();
+        self.has_provisional = self.has_provisional || group.is_provisional();
         for hash in hashes {
             self.arrived.push((group.clone(), *hash));
             if self.arrived.len() >= ARRIVED_MAX {

@@ -263,7 +263,7 @@ fn read_committed_state(
         let (number, commit) = (manifest.checkpoint, manifest.commit);
         checkpoint::read(files, number, commit)?
     };
-    committed.has_extended = manifest.has_extended;
+    committed.has_provisional = manifest.has_provisional;
     committed.horizon = manifest.horizon;
     if manifest.epochs != 0 {
         committed.position.open_cold(files, manifest.epochs)?;

@@ -8,9 +8,10 @@
 //! (u64), next number (u64), runs (u32 count; each its number u64 and keys u64), from version 3
 //! on the file of epochs (u64; in version 3 not 0), from version 6 on whether there may be
 //! voids, marks or readings (u8) and the last commit that needs no replay for the ledger (u64),
-//! from version 7 on the same commit for lines (u64) and whether readings may be extended (u8),
-//! in version 8 the horizon (u64, Unix milliseconds), CRC-32 (u32) of all preceding bytes. In
-//! version 8, either commit may be [`NOT_DERIVED`].
+//! from version 7 on the same commit for lines (u64) and a flag that is written as 1 and ignored
+//! (u8), from version 8 on the horizon (u64, Unix milliseconds), in version 9 whether there may be
+//! a horizon (u8), CRC-32 (u32) of all preceding bytes. From version 8 on, either commit may be
+//! [`NOT_DERIVED`].
 
 use crate::StoreError;
 use crate::disk::run::Run;
@@ -57,6 +58,11 @@ const WITH_HORIZON: Format = Format {
     version: 8,
     ..FORMAT
 };
+/// Version 9: readings may be provisional, which earlier releases would rank as other readings.
+const WITH_RESERVATIONS: Format = Format {
+    version: 9,
+    ..FORMAT
+};
 /// Stands for a missing ledger or missing lines, as after a salvage.
 const NOT_DERIVED: u64 = u64::MAX;
 /// The format of stores and backups that wait for their
@@ -66,7 +72,7 @@ const FORMER: Format = Format {
     ..FORMAT
 };
 /// All versions, in ascending order.
-const FORMATS: [Format; 8] = [
+const FORMATS: [Format; 9] = [
     FORMER,
     FORMAT,
     WITH_EPOCHS,
@@ -75,6 +81,7 @@ const FORMATS: [Format; 8] = [
     WITH_LEDGER,
     WITH_LINES,
     WITH_HORIZON,
+    WITH_RESERVATIONS,
 ];
 /// Size in bytes above which the manifest is damaged: compaction keeps the number of runs far below
 /// that.
@@ -114,9 +121,9 @@ pub(crate) struct Manifest {
     /// Like `derived`, for [lines](crate::disk::engine::migrations::first_lines); `None` if the
     /// store has none.
     pub(crate) lines_derived: Option<u64>,
-    /// Whether readings may be [extended](headcount_model::GroupName::is_extended). It is set
-    /// before the first one is written, and needs `lines_derived`.
-    pub(crate) has_extended: bool,
+    /// Whether readings may be [provisional](headcount_model::GroupName::is_provisional). It is set
+    /// before the first one is written. Implies `has_deletions`.
+    pub(crate) has_provisional: bool,
     /// Whether the store may have a horizon. Set before the first is written. Implies
     /// `has_deletions`.
     pub(crate) has_horizon: bool,
@@ -145,7 +152,7 @@ impl Manifest {
             has_deletions: false,
             derived: None,
             lines_derived: None,
-            has_extended: false,
+            has_provisional: false,
             has_horizon: false,
             horizon: Horizon::NONE,
             commit: 0,
@@ -275,6 +282,7 @@ impl Manifest {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let format = match (self.is_former, self.epochs) {
             (true, _) => FORMER,
+            (false, _) if self.has_provisional => WITH_RESERVATIONS,
             (false, _) if self.has_horizon => WITH_HORIZON,
             (false, _) if self.derived.and(self.lines_derived).is_some() => WITH_LINES,
             (false, _) if self.derived.is_some() => WITH_LEDGER,
@@ -296,17 +304,21 @@ impl Manifest {
         if self.epochs != 0 || self.is_dated {
             out.extend_from_slice(&self.epochs.to_le_bytes());
         }
-        let not_derived = self.has_horizon.then_some(NOT_DERIVED);
+        let has_all_fields = format.version >= WITH_HORIZON.version;
+        let not_derived = has_all_fields.then_some(NOT_DERIVED);
         if let Some(derived) = self.derived.or(not_derived) {
             out.push(self.has_deletions.into());
             out.extend_from_slice(&derived.to_le_bytes());
         }
         if let Some(derived) = self.derived.and(self.lines_derived).or(not_derived) {
             out.extend_from_slice(&derived.to_le_bytes());
-            out.push(self.has_extended.into());
+            out.push(1);
         }
-        if self.has_horizon {
+        if has_all_fields {
             out.extend_from_slice(&self.horizon.ms().to_le_bytes());
+        }
+        if self.has_provisional {
+            out.push(self.has_horizon.into());
         }
         append_checksum(&mut out);
         out
@@ -323,7 +335,7 @@ impl Manifest {
             has_deletions: version == WITH_DELETIONS.version,
             derived: None,
             lines_derived: None,
-            has_extended: false,
+            has_provisional: version == WITH_RESERVATIONS.version,
             has_horizon: version == WITH_HORIZON.version,
             horizon: Horizon::NONE,
             commit: cursor.u64()?,
@@ -345,13 +357,17 @@ impl Manifest {
             (manifest.has_deletions, manifest.derived) = (cursor.bool()?, Some(cursor.u64()?));
         }
         if version >= WITH_LINES.version {
-            (manifest.lines_derived, manifest.has_extended) = (Some(cursor.u64()?), cursor.bool()?);
+            manifest.lines_derived = Some(cursor.u64()?);
+            cursor.bool()?;
         }
-        if manifest.has_horizon {
+        if version >= WITH_HORIZON.version {
             manifest.horizon = Horizon::at_ms(cursor.u64()?);
             for derived in [&mut manifest.derived, &mut manifest.lines_derived] {
                 derived.take_if(|commit| *commit == NOT_DERIVED);
             }
+        }
+        if manifest.has_provisional {
+            manifest.has_horizon = cursor.bool()?;
         }
         (cursor.remaining() == 0).then_some(manifest)
     }
@@ -368,8 +384,9 @@ mod tests {
         fn manifests_survive_the_round_trip_and_damage_is_noticed(
             numbers: [u64; 4],
             [is_former, is_dated, has_deletions, has_horizon] in any::<[bool; 4]>(),
+            has_provisional: bool,
             epochs in 0_u64..3,
-            (derived, lines) in any::<(Option<u64>, Option<(u64, bool)>)>(),
+            (derived, lines) in any::<(Option<u64>, Option<u64>)>(),
             runs in prop::collection::vec((any::<u64>(), any::<u64>()), 0..5),
             at: prop::sample::Index,
             flip in 1_u8..=255,
@@ -380,8 +397,8 @@ mod tests {
             let lines = lines.filter(|_| derived.is_some() && is_dated && !is_former);
             let has_horizon = has_horizon && has_deletions && is_dated && !is_former;
             let manifest = Manifest {
-                lines_derived: lines.map(|lines| lines.0),
-                has_extended: lines.is_some_and(|lines| lines.1),
+                lines_derived: lines,
+                has_provisional: has_provisional && has_deletions && is_dated && !is_former,
                 is_former, commit, checkpoint, epochs, first_segment, next_number,
                 runs, is_dated: is_dated && !is_former,
                 has_deletions: has_deletions && is_dated && !is_former,

@@ -17,7 +17,7 @@ use crate::disk::run::section::{Section, shape_key};
 use crate::disk::sorter;
 use crate::util::bytes::put_signed;
 use crate::util::search::partition_point_near;
-use headcount_model::{TenantName, VersionParts, names_in};
+use headcount_model::{TenantName, VersionParts, has_mark, names_in};
 
 /// The rows of a full chunk.
 pub(crate) const CHUNK_ROWS: usize = 256;
@@ -203,6 +203,11 @@ impl<C: Borrow<TenantChunks>> Readings<C> {
     /// Whether any of the tenant's lines has `meter`.
     pub(super) fn has_meter(&self, meter: &str) -> bool {
         self.shapes().any(|(its, ..)| its == meter)
+    }
+
+    /// Whether the tenant's lines with the mark of an estimate do not cancel out.
+    pub(super) fn has_mark(&self) -> bool {
+        (self.shapes()).any(|(_, names, count)| count != 0 && has_mark(names))
     }
 }
 

@@ -182,12 +182,25 @@ impl Meters {
 
     /// The shapes of some tenants.
     pub(crate) fn shapes_in(&self, spans: &[TenantSpan]) -> Excerpt {
-        let of_spans = spans.iter().flat_map(|span| {
-            let from = (Bound::Included(span.start()), Bound::Unbounded);
-            let tenants = self.tenants.range::<str, _>(from);
-            tenants.take_while(|(tenant, _)| span.has(tenant.as_str()))
-        });
-        Excerpt::of(Content::Shapes, of_spans)
+        Excerpt::of(
+            Content::Shapes,
+            spans.iter().flat_map(|span| self.within(span)),
+        )
+    }
+
+    /// Like [`Self::shapes_in`], for the tenants that have added or cancelled an estimate.
+    pub(crate) fn marked_shapes_in(&self, span: &TenantSpan) -> Excerpt {
+        let marked = self.within(span).filter(|(_, own)| own.has_mark());
+        Excerpt::of(Content::Shapes, marked)
+    }
+
+    fn within<'m>(
+        &'m self,
+        span: &'m TenantSpan,
+    ) -> impl Iterator<Item = (&'m TenantName, &'m Readings<IndexedChunks>)> {
+        let from = (Bound::Included(span.start()), Bound::Unbounded);
+        let tenants = self.tenants.range::<str, _>(from);
+        tenants.take_while(|(tenant, _)| span.has(tenant.as_str()))
     }
 
     /// An excerpt of the tenants that a page needs. If it reaches one tenant beyond the page's

@@ -17,7 +17,7 @@ use super::read_ahead::LaterPage;
 use super::scanner::intersection;
 use super::tenant_list::{TenantList, next_tenant};
 use super::work::{GivesUp, Stop, Work};
-use super::{list, page};
+use super::{estimates, list, page};
 use crate::disk::chunk::record::Record;
 use crate::disk::chunk::stored_record::StoredRecord;
 use crate::disk::memtable::excerpt::Excerpt;
@@ -52,6 +52,8 @@ pub(crate) struct Begun {
     /// The memtables' part of the requested ids' records.
     records: BTreeMap<ItemHash, StoredRecord>,
     ids: u64,
+    /// Whether the store has ever had a reservation.
+    has_provisional: bool,
     /// The threads that read a page; 0 for the calling thread.
     pub(crate) threads: usize,
     cache: Option<Arc<TotalsCache>>,
@@ -71,6 +73,7 @@ impl Begun {
             complete_to: None,
             records: BTreeMap::new(),
             ids: committed.reading_ids(),
+            has_provisional: committed.has_provisional(),
             threads: 0,
             cache: None,
             scope_snapshots: Vec::new(),
@@ -93,6 +96,7 @@ impl Begun {
 
     fn reads_nothing(&self) -> bool {
         self.question.begins_before(self.horizon)
+            || matches!(self.question, MeterQuestion::Reserving(..)) && !self.has_provisional
             || (self.question.tenant()).is_some_and(|tenant| self.erased.hides(tenant))
     }
 
@@ -210,6 +214,10 @@ impl Begun {
             }
             MeterQuestion::Names(tenant) => self.memory.push(meters.excerpt_of(tenant)),
             MeterQuestion::NamesIn(spans) => self.memory.push(meters.shapes_in(spans)),
+            MeterQuestion::Reserving(span, _) if self.has_provisional => {
+                self.memory.push(meters.marked_shapes_in(span));
+            }
+            MeterQuestion::Reserving(..) => {}
             MeterQuestion::List(asked) => self.memory.push(meters.excerpt_of(&asked.tenant)),
             MeterQuestion::Versions(tenant, hash) => add_record(tenant, hash),
             MeterQuestion::ById(tenant, ids) => ids.iter().for_each(|id| add_record(tenant, id)),
@@ -336,6 +344,13 @@ impl Begun {
                     })?;
                 }
                 self.add_ids(&asked.tenant, &asked.ids, runs, &mut found)?;
+            }
+            MeterQuestion::Reserving(span, after) => {
+                let memory = self.shape_rows(None);
+                let shapes = RowMerge::sparse(runs, &memory);
+                let tenants = (span, after.as_ref());
+                found.reserving =
+                    estimates::reserving_tenants(shapes, tenants, &self.erased, work)?;
             }
             MeterQuestion::List(asked) => found.list = list::page(asked, runs, &self.memory, work)?,
         }

@@ -114,7 +114,10 @@ impl CommitView<'_> {
             .windows(2)
             .map(|cut| (cut[0]..cut[1], Table::default()));
         let mut parts: Vec<_> = parts.collect();
-        let sums = MeterPageQuery::sums(&of.meter, &of.names, &of.filter);
+        let sums = MeterPageQuery {
+            subset: of.subset,
+            ..MeterPageQuery::sums(&of.meter, &of.names, &of.filter)
+        };
         let query = Query::between(&sums, cuts);
         let mut scanner = Scanner::new(&query, self.runs, self.memory, self.work);
         let (mut key, mut reserved) = (String::new(), None);

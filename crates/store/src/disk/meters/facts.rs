@@ -11,7 +11,7 @@ use crate::disk::chunk::record::{Change, Record};
 use crate::disk::chunk::stored_record::StoredRecord;
 use crate::disk::memtable::Memtable;
 use crate::disk::run::block::number;
-use headcount_model::{GroupName, Horizon, ItemHash, TenantName, Version};
+use headcount_model::{GroupName, Horizon, ItemHash, TenantName, Version, is_listed_alone};
 use headcount_runtime::workers::off_workers_if;
 
 /// A version of an id.
@@ -31,6 +31,11 @@ impl Fact<'_> {
 
     pub(crate) fn is_void(&self) -> bool {
         self.version.is_empty()
+    }
+
+    /// Whether the version has a line while it is the only one of its id.
+    pub(crate) fn is_listed(&self) -> bool {
+        is_listed_alone(self.version)
     }
 
     /// Like [`Horizon::expires`], without an allocation.

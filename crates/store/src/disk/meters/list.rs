@@ -1,7 +1,8 @@
 //! Reads a page of a tenant's list of readings by merging its lines (signed entries by time).
 //!
 //! Invariant: a page seeks to the cursor and examines at most [`EXAMINED_MAX`] lines. So its cost
-//! depends only on the lines read, and a selective filter gives a short page.
+//! depends only on the lines read, and a selective filter gives a short page. A list of
+//! estimates passes over the times that have none.
 //!
 //! One id can have many pages of lines at one time. No seek leads into them, so each of those pages
 //! passes over them all, but sorts, cancels and builds only its own.
@@ -9,14 +10,17 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
+use std::ops::Range;
 use std::sync::Arc;
 
+use super::estimates::marked_times;
 use super::merge::{ChunkMerge, MergedRows, cancel};
+use super::scanner::intersection;
 use super::work::{Stop, Work};
 use crate::disk::chunk::{ChunkRow, Kind, SortKey, meters_of, names_of};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
-use headcount_model::{Entry, EntryKey, EntryPage, ListOf, Order, texts_in};
+use headcount_model::{Entry, EntryKey, EntryPage, ListOf, Order, RESERVED_DIMENSION, texts_in};
 
 /// The most lines that a page examines: about a tenth of a second.
 const EXAMINED_MAX: usize = 250_000;
@@ -28,57 +32,93 @@ pub(super) fn page(
     memory: &[Excerpt],
     work: &Work<'_>,
 ) -> Result<EntryPage, Stop> {
-    let (mut page, order) = (EntryPage::default(), asked.order);
-    if asked.times_ms.is_empty() {
-        return Ok(page);
-    }
     let runs = runs
         .iter()
         .filter(|run| run.may_have_lines(&asked.times_ms));
+    let marks = asked.filter.get(RESERVED_DIMENSION);
+    let mut spans = vec![asked.times_ms.clone()];
+    if marks.is_some_and(|allowed| !allowed.contains("")) {
+        spans = marked_times((&asked.tenant, &asked.times_ms), runs.clone(), memory, work)?;
+    }
+    if asked.order == Order::Desc {
+        spans.reverse();
+    }
     let mut merge = ChunkMerge::new(Kind::Line, runs, memory, BLOCKS_AHEAD);
-    merge.seek(&asked.tenant, first_key(asked), order)?;
-    let (mut examined, mut bytes, mut buffer) = (0, 0, String::new());
-    while let Some((SortKey { time_ms, hash }, lines)) = merge.next_signed()?
-        && asked.times_ms.contains(&time_ms)
-    {
-        let after = asked.after.as_ref();
-        let after = after.filter(|after| (after.time_ms, after.hash) == (time_ms, hash));
-        for line in listed(lines, asked, after) {
-            let Some(entry) = entry_of(&line, asked, &mut buffer) else {
-                continue;
-            };
-            let is_full = page.entries.len() >= asked.limit || bytes >= asked.bytes_max;
-            if let Some(last) = page.entries.last().filter(|_| is_full) {
-                page.end = Some(last.key());
-                return Ok(page);
-            }
-            bytes += entry.bytes();
-            page.entries.push(entry);
-        }
-        work.count(1)?;
-        examined += 1;
-        if examined == EXAMINED_MAX {
-            page.end = Some(EntryKey {
-                time_ms,
-                hash,
-                meter: None,
-            });
-            break;
+    let mut filling = Filling::default();
+    for times in spans.iter().map(|it| intersection(it, &asked.times_ms)) {
+        if !times.is_empty() && filling.page.end.is_none() {
+            filling.add(&mut merge, asked, times, work)?;
         }
     }
-    Ok(page)
+    Ok(filling.page)
 }
 
-/// Where the page begins: at the cursor, unless that is before the period.
-fn first_key(asked: &ListOf) -> SortKey {
+/// A page that is being read.
+#[derive(Default)]
+struct Filling {
+    page: EntryPage,
+    examined: usize,
+    bytes: usize,
+    buffer: String,
+}
+
+impl Filling {
+    /// Adds the entries within `times` that follow the cursor, until the page has its end.
+    fn add(
+        &mut self,
+        merge: &mut ChunkMerge<'_>,
+        asked: &ListOf,
+        times: Range<u64>,
+        work: &Work<'_>,
+    ) -> Result<(), Stop> {
+        let page = &mut self.page;
+        let first = first_key(asked, &times);
+        if !times.contains(&first.time_ms) {
+            return Ok(());
+        }
+        merge.seek(&asked.tenant, first, asked.order)?;
+        while let Some((SortKey { time_ms, hash }, lines)) = merge.next_signed()?
+            && times.contains(&time_ms)
+        {
+            let after = asked.after.as_ref();
+            let after = after.filter(|after| (after.time_ms, after.hash) == (time_ms, hash));
+            for line in listed(lines, asked, after) {
+                let Some(entry) = entry_of(&line, asked, &mut self.buffer) else {
+                    continue;
+                };
+                let is_full = page.entries.len() >= asked.limit || self.bytes >= asked.bytes_max;
+                if let Some(last) = page.entries.last().filter(|_| is_full) {
+                    page.end = Some(last.key());
+                    return Ok(());
+                }
+                self.bytes += entry.bytes();
+                page.entries.push(entry);
+            }
+            work.count(1)?;
+            self.examined += 1;
+            if self.examined == EXAMINED_MAX {
+                page.end = Some(EntryKey {
+                    time_ms,
+                    hash,
+                    meter: None,
+                });
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Where the page begins within `times`: at the cursor, unless that is before them.
+fn first_key(asked: &ListOf, times: &Range<u64>) -> SortKey {
     let cursor = asked.after.as_ref().map(|after| SortKey {
         time_ms: after.time_ms,
         hash: after.hash,
     });
     match asked.order {
-        Order::Asc => SortKey::first_at(asked.times_ms.start).max(cursor.unwrap_or(SortKey::MIN)),
+        Order::Asc => SortKey::first_at(times.start).max(cursor.unwrap_or(SortKey::MIN)),
         Order::Desc => {
-            let last = SortKey::last_at(asked.times_ms.end - 1);
+            let last = SortKey::last_at(times.end - 1);
             cursor.map_or(last, |cursor| cursor.min(last))
         }
     }

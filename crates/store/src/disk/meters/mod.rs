@@ -27,7 +27,8 @@
 //! or a `ranking` for each tenant of a `page`. With a [running total](super::totals), a query scans
 //! only its `edges`, and answers from a `view`. A large scan shares its `backlog` among threads,
 //! and the later pages of a tenant's groups come from what one scan has `read_ahead`. A page gets
-//! its tenants from a `tenant_list`, and adds up `small_tenants` without a scan.
+//! its tenants from a `tenant_list`, and adds up `small_tenants` without a scan. Shapes and
+//! summaries lead to the open `estimates` of reservations.
 
 mod aggregate;
 pub(crate) mod answer;
@@ -35,6 +36,7 @@ mod backlog;
 mod chunk_writer;
 mod distinct;
 mod edges;
+mod estimates;
 mod expired_shapes;
 pub(crate) mod facts;
 mod first_versions;

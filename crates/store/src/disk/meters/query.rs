@@ -7,10 +7,10 @@ use std::ops::Range;
 
 use hashbrown::HashMap;
 
-use crate::disk::chunk::projection::{Projection, Wanted};
+use crate::disk::chunk::projection::{Estimates, Projection, Wanted};
 use crate::disk::chunk::summary::{Detail, Field};
 use crate::disk::totals::table::key_of;
-use headcount_model::{Aggregate, MeterPageQuery};
+use headcount_model::{Aggregate, MeterPageQuery, Subset};
 
 /// A selected row of a projection.
 #[derive(Clone, Copy)]
@@ -63,6 +63,7 @@ impl<'q> Query<'q> {
                     .map(|(name, texts)| (column(name), texts.iter().map(String::as_str).collect()))
                     .collect(),
                 names,
+                subset: asked.subset,
                 field,
             },
             times_ms: boundaries_ms[0]..boundaries_ms[boundaries_ms.len() - 1],
@@ -80,8 +81,8 @@ impl<'q> Query<'q> {
         Some((bucket, self.boundaries_ms[bucket]..*end))
     }
 
-    /// The bucket of the summary in `rows`; `None` if it crosses a boundary, or lacks a dimension
-    /// that the query groups or filters by.
+    /// The bucket of the summary in `rows`; `None` if it crosses a boundary, lacks a dimension
+    /// that the query groups or filters by, or cannot leave out the lines outside the subset.
     pub(super) fn bucket_of_summary(
         &self,
         summaries: &Projection,
@@ -99,7 +100,24 @@ impl<'q> Query<'q> {
             range.detail == Detail::Dimensions && !rows.clone().any(is_dropped)
         };
         let fits = range.detail >= Detail::Meters && times.contains(&range.last_ms);
-        (fits && columns.all(has_column)).then_some(bucket)
+        let estimates = &summaries.estimates[rows.clone()];
+        let is_within_subset = match self.asked.subset {
+            Subset::All => true,
+            // The first row has the digest of all rows.
+            Subset::Usage if self.asked.aggregate == Aggregate::Digest => {
+                estimates.iter().all(|row| *row == Estimates::None)
+            }
+            Subset::Usage => !estimates.contains(&Estimates::Unknown),
+            Subset::Reports | Subset::Positive => false,
+        };
+        (fits && is_within_subset && columns.all(has_column)).then_some(bucket)
+    }
+
+    /// Whether a row counts, in a summary that [has a bucket](Self::bucket_of_summary).
+    #[inline]
+    pub(super) fn counts_summary_row(&self, summaries: &Projection, at: usize) -> bool {
+        summaries.matches[at]
+            && (self.asked.subset.is_all() || summaries.estimates[at] == Estimates::None)
     }
 
     /// The matching lines within `times`, a subrange of the period. The lines may be unsorted.

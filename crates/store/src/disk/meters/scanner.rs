@@ -243,7 +243,7 @@ impl<'r> Pass<'_, 'r> {
                 None => unsummed.push(times),
             }
         }
-        selected.retain(|row| summaries.matches[row.at]);
+        selected.retain(|row| self.query.counts_summary_row(summaries, row.at));
         self.visit_rows(summaries, selected)?;
         Ok(unsummed)
     }

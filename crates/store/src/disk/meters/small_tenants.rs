@@ -111,6 +111,7 @@ impl<'r> SmallTenants<'r> {
         if let Some((bucket, _)) = self.query.bucket(version.time_ms)
             && filters.all(|(name, allowed)| allowed.contains(labels.dimension(name)))
             && let Some(value) = version.value(&asked.meter)
+            && asked.subset.has(&asked.meter, version)
         {
             let cell = Some(match asked.aggregate {
                 Aggregate::Sum | Aggregate::Max => (0, value),

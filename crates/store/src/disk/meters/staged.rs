@@ -92,7 +92,9 @@ impl<'f> Outcome<'f> {
             let tenant = facts.tenant.tenant();
             // A version that loses brings only its id. Its own text may have been purged.
             // An ingest writes no loser, and copies of the winners would have no memory limit.
-            let needs_carrier = is_journaled && !record.versions.has(&version);
+            // A provisional version that loses also brings its trace.
+            let needs_carrier =
+                is_journaled && !record.versions.has(&version) && !version.is_provisional();
             let group = if self.horizon.expires(&version) {
                 GroupName::of_readings(tenant, &version.stub())
             } else if needs_carrier && let Some(carrier) = record.unexpired(self.horizon) {
@@ -143,7 +145,7 @@ impl StagedReadings {
                     hash,
                     group: only.group.clone(),
                     has_id: !only.id.is_empty(),
-                    has_line: !only.is_void(),
+                    has_line: only.is_listed(),
                 },
             )
         } else {

@@ -12,7 +12,7 @@ use crate::disk::chunk::{Chunk, ChunkRow, Kind, SortKey, amounts, meters_of, nam
 use crate::disk::meters::merge::BLOCKS_AHEAD;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
-use headcount_model::{Decimal, Digest, EntryHasher, TenantName, texts_in};
+use headcount_model::{Decimal, Digest, EntryHasher, TenantName, has_mark, texts_in};
 
 /// A count, a sum and a maximum.
 type Totals = (i64, Decimal, Option<Decimal>);
@@ -115,6 +115,7 @@ impl Comparison {
         }
         self.computed.groups.len() <= self.stored.groups.len()
             && (line.count > 0 || !self.range.is_positive)
+            && !(self.range.is_unmarked && has_mark(line.shape))
     }
 }
 

@@ -26,7 +26,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use headcount_model::{Aggregate, DIMENSIONS_MAX, LimitMeasure, MeterPageQuery, Scope};
+use headcount_model::{Aggregate, DIMENSIONS_MAX, LimitMeasure, MeterPageQuery, Scope, Subset};
 
 pub(crate) use self::permit::SeedingPermit;
 pub(crate) use self::running_total::{Scanned, TableSnapshot};
@@ -43,6 +43,8 @@ pub(crate) struct Subject {
     pub(crate) counted: Option<usize>,
     /// Lines that fail this filter are not in the table.
     pub(crate) filter: Filter,
+    /// Nor are lines outside this subset.
+    pub(crate) subset: Subset,
 }
 
 /// What a read needs from a table.
@@ -50,6 +52,7 @@ pub(crate) struct Subject {
 pub(crate) struct Request<'q> {
     meter: &'q str,
     filter: &'q Filter,
+    subset: Subset,
     /// The dimension that the read counts or groups by.
     dimension: Option<&'q String>,
     pub(crate) is_distinct: bool,
@@ -61,6 +64,7 @@ impl<'q> Request<'q> {
         Self {
             meter: &scope.meter,
             filter: &scope.filter,
+            subset: scope.subset,
             dimension: match &scope.measure {
                 LimitMeasure::Distinct(name) => Some(name),
                 LimitMeasure::Sum | LimitMeasure::Count => None,
@@ -89,6 +93,7 @@ impl<'q> Request<'q> {
         let request = Self {
             meter: &query.meter,
             filter: &query.filter,
+            subset: query.subset,
             dimension,
             is_distinct: query.distinct.is_some(),
             period: start..end,
@@ -113,6 +118,7 @@ impl<'q> Request<'q> {
     fn is_served_by(&self, subject: &Subject) -> bool {
         let counted = subject.counted.map(|column| &subject.names[column]);
         self.meter == subject.meter
+            && self.subset == subject.subset
             && subject.names.iter().eq(self.names())
             && self.fixed().eq(&subject.filter)
             && (!self.is_distinct || counted == self.dimension)
@@ -123,6 +129,7 @@ impl<'q> Request<'q> {
         let is_counted = |name: &&String| names.len() == 1 || Some(*name) == self.dimension;
         Subject {
             meter: self.meter.to_owned(),
+            subset: self.subset,
             counted: names.iter().position(is_counted),
             names: names.into_iter().cloned().collect(),
             filter: (fixed.map(|(name, all)| (name.clone(), all.clone()))).collect(),

@@ -52,7 +52,7 @@ const UNREAD_LINES_MIN: u64 = 8 << 10;
 /// Skipping this many lines costs a table about as much as taking one.
 const SKIPS_PER_LINE: u64 = 16;
 /// How many of a tenant's most recently read tables may take more, and how many times as much. A
-/// spend has up to four limits, which must survive a busy day without a spend.
+/// usual plan's limits need up to four tables, which must survive a busy day without a spend.
 pub(super) const LATEST_TABLES: usize = 4;
 const LATEST_TABLES_FACTOR: u64 = 64;
 

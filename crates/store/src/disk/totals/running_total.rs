@@ -251,7 +251,8 @@ impl RunningTotal {
             return 1;
         };
         let text = |name: &String| Labels::of(line.labels).dimension(name);
-        if (of.filter.iter()).all(|(name, allowed)| allowed.contains(text(name))) {
+        let passes = (of.filter.iter()).all(|(name, allowed)| allowed.contains(text(name)));
+        if passes && of.subset.has(&of.meter, line) {
             let key = key_of(buffer, of.names.iter().map(text));
             let added = Totals::new(1, value).signed(sign);
             if let Some(to) = self.moving.as_mut().filter(|_| is_moved) {

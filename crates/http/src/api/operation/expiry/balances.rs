@@ -14,7 +14,7 @@ use headcount_coordinator::plan::{PAGE_TENANTS_MAX, PlanError, Planner};
 use headcount_coordinator::{Consistency, ReadError, ReadOptions};
 use headcount_model::{
     Aggregate, CARRY_DIMENSION, CarryTag, Cell, Decimal, Horizon, METER_GROUPS_MAX, MeterPageQuery,
-    MeterQuestion, Period, Quarter, RESERVED_DIMENSION, TenantName, TenantSpan, split_group_key,
+    MeterQuestion, Period, Quarter, Subset, TenantName, TenantSpan, is_mark, split_group_key,
 };
 
 /// No page is read after this time, so that the answer arrives before a client gives up.
@@ -31,8 +31,6 @@ const UNCHECKED: &str = "Nothing was expired: there are too many meters, dimensi
 #[derive(Default)]
 struct Wallet {
     expiring: Decimal,
-    /// The expiring sum without the estimates of open reservations.
-    settled: Decimal,
     /// The expiring and the staying amounts.
     total: Decimal,
     /// The halves of the pair at the new horizon.
@@ -58,10 +56,10 @@ struct Ledger {
 }
 
 impl Ledger {
-    /// `key` has the wallet's value, if there is one, then the tag and the mark of a reservation.
-    /// The first of `cells` expires.
+    /// `key` has the wallet's value, if there is one, and then the tag. The first of `cells`
+    /// expires.
     fn add(&mut self, tenant: &TenantName, key: &[String], cells: &[Cell], horizon: Horizon) {
-        let [value @ .., tag, reserved] = key else {
+        let [value @ .., tag] = key else {
             return;
         };
         // Readings without the dimension are in no wallet of that dimension.
@@ -76,9 +74,6 @@ impl Ledger {
         if let Some((_, sum)) = cells.first().copied().flatten() {
             self.evidence.has_expiring = true;
             wallet.expiring = wallet.expiring + sum;
-            if reserved != "true" {
-                wallet.settled = wallet.settled + sum;
-            }
         }
         let total = Aggregate::Sum.value(cells).unwrap_or_default();
         wallet.total = wallet.total + total;
@@ -98,7 +93,7 @@ impl Ledger {
             return;
         };
         let evidence = &mut self.evidence;
-        evidence.least_sum = evidence.least_sum.min(wallet.expiring).min(wallet.settled);
+        evidence.least_sum = evidence.least_sum.min(wallet.expiring);
         // A purchase that stays would no longer pay for the usage that expires.
         if wallet.expiring > Decimal::ZERO {
             evidence.least_sum = evidence.least_sum.min(wallet.total);
@@ -165,7 +160,7 @@ impl Check<'_> {
             return Ok(false);
         }
         for name in names {
-            if name == CARRY_DIMENSION || name == RESERVED_DIMENSION {
+            if name == CARRY_DIMENSION || is_mark(name) {
                 continue;
             }
             let wallets = self.evidence(meter, Some(name), boundaries_ms).await?;
@@ -185,9 +180,7 @@ impl Check<'_> {
         dimension: Option<&str>,
         boundaries_ms: &[u64],
     ) -> Result<Evidence, Problem> {
-        let by = dimension
-            .into_iter()
-            .chain([CARRY_DIMENSION, RESERVED_DIMENSION]);
+        let by = dimension.into_iter().chain([CARRY_DIMENSION]);
         let asked = query(meter, &Vec::from_iter(by.map(str::to_owned)), boundaries_ms)?;
         let mut ledger = Ledger::default();
         self.each_group(asked, |tenant, key, cells| {
@@ -244,7 +237,7 @@ impl Check<'_> {
     }
 }
 
-/// A query for the sums of all tenants.
+/// A query for the sums of all tenants. An estimate must not hide a negative sum.
 fn query(meter: &str, by: &[String], boundaries_ms: &[u64]) -> Result<MeterPageQuery, Problem> {
     let quarters = Vec::from_iter(boundaries_ms.iter().copied().map(Quarter::of_ms));
     let starts_ms = Vec::from_iter(quarters.iter().map(|quarter| quarter.start_ms()));
@@ -254,6 +247,7 @@ fn query(meter: &str, by: &[String], boundaries_ms: &[u64]) -> Result<MeterPageQ
         asked.instants_ms = boundaries_ms.to_vec();
     }
     asked.tenants = all_tenants();
+    asked.subset = Subset::Usage;
     asked.limits = (PAGE_TENANTS_MAX, METER_GROUPS_MAX);
     Ok(asked)
 }

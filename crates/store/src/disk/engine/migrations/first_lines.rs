@@ -99,10 +99,10 @@ pub(crate) fn derive(
         take_number: &|| Ok(next_number.replace(next_number.get() + 1)),
         bytes_max: options.meters_bytes_max(),
     };
-    let written = write_runs(&config, store, &former).and_then(|(runs, has_extended)| {
+    let written = write_runs(&config, store, &former).and_then(|(runs, has_provisional)| {
         let manifest = Manifest {
             lines_derived: Some(commit),
-            has_extended,
+            has_provisional,
             next_number: next_number.get(),
             runs: runs.iter().map(|run| RunEntry::from(&**run)).collect(),
             ..store.manifest.clone()
@@ -124,13 +124,13 @@ pub(crate) fn derive(
         return Err(no_space(&**files, ACTION, needed, free));
     }
     (store.version.runs, store.manifest) = written?;
-    store.committed.has_extended = store.manifest.has_extended;
+    store.committed.has_provisional = store.manifest.has_provisional;
     former.iter().for_each(|run| run.retire());
     tracing::info!("readings converted");
     Ok(())
 }
 
-/// Returns all runs of the converted store, and whether its readings are extended.
+/// Returns all runs of the converted store, and whether it has provisional versions.
 fn write_runs(
     config: &SpillConfig<'_>,
     store: &Recovered,
@@ -138,7 +138,7 @@ fn write_runs(
 ) -> Result<(Vec<Arc<Run>>, bool), StoreError> {
     let (files, ids) = (config.files, store.committed.reading_ids());
     tracing::info!(readings = ids, "converting the readings, once");
-    let (readings, has_extended) = derive_lines(config, store)?;
+    let (readings, has_provisional) = derive_lines(config, store)?;
     let mut writer = RunWriter::create(
         Arc::clone(files),
         (config.take_number)()?,
@@ -162,13 +162,13 @@ fn write_runs(
             run.retire()
         }
     }
-    Ok((runs, has_extended))
+    Ok((runs, has_provisional))
 }
 
-/// All records with their lines, and whether any is extended.
+/// All records with their lines, and whether any version is provisional.
 fn derive_lines(config: &SpillConfig<'_>, store: &Recovered) -> Result<(Spill, bool), StoreError> {
     let (erased, readings) = (store.committed.erased(), store.committed.reading_ids());
-    let (mut spill, mut has_extended) = (Spill::default(), false);
+    let (mut spill, mut has_provisional) = (Spill::default(), false);
     let (mut read, mut told) = (0, Instant::now());
     for records in store.version.records(erased) {
         for found in records?
@@ -176,7 +176,7 @@ fn derive_lines(config: &SpillConfig<'_>, store: &Recovered) -> Result<(Spill, b
             .filter(|record| !erased.hides(&record.tenant))
         {
             read += 1;
-            has_extended = has_extended || found.record.is_extended();
+            has_provisional = has_provisional || found.record.has_provisional();
             let (id, horizon) = ((found.tenant, found.hash), store.committed.horizon());
             let change = Change::new(id, Record::default(), found.record, horizon);
             spill.memory.apply(&change);
@@ -188,7 +188,7 @@ fn derive_lines(config: &SpillConfig<'_>, store: &Recovered) -> Result<(Spill, b
             tracing::info!(percent, readings, "still converting the readings");
         }
     }
-    Ok((spill, has_extended))
+    Ok((spill, has_provisional))
 }
 
 fn copy_without_readings(run: &Arc<Run>, output: &mut RunWriter) -> Result<(), StoreError> {

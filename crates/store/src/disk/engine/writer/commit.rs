@@ -179,13 +179,13 @@ impl DiskStore {
                 .first()
                 .map(|(group, _)| group.kind()),
         );
-        let extends = !self.staged.readings().is_empty()
-            && !self.shared.committed.read().has_extended
-            && self.staged.has_extended();
-        if extends || !kinds.clone().all(|kind| self.allowed.contains(&kind)) {
+        let is_first_provisional = !self.staged.readings().is_empty()
+            && !self.shared.committed.read().has_provisional
+            && self.staged.has_provisional();
+        if is_first_provisional || !kinds.clone().all(|kind| self.allowed.contains(&kind)) {
             let allow = |next: &mut Manifest| {
                 kinds.by_ref().for_each(|kind| next.allow(kind));
-                next.has_extended |= extends;
+                next.has_provisional |= is_first_provisional;
             };
             self.allowed = self.shared.change_manifest(allow)?.allowed();
         }

@@ -174,7 +174,7 @@ impl DiskStore {
         let shared = Arc::clone(&self.shared);
         shared.replace_checkpoint(|of_run, of_checkpoint| {
             let mut committed = shared.committed.read().clone();
-            committed.has_extended |= ingest.readings.has_extended;
+            committed.has_provisional |= ingest.readings.has_provisional;
             let run = self.write_ingested(ingest, of_run, &mut committed)?;
             let run = run.map(Arc::new);
             if !committed.erased().is_empty() {
@@ -182,7 +182,7 @@ impl DiskStore {
                 runs.extend(run.clone());
                 committed.totals = kinds::visible(&runs, committed.erased())?;
             }
-            committed.has_extended &= committed.reading_ids() > 0;
+            committed.has_provisional &= committed.reading_ids() > 0;
             committed.end_ingest(position, complete)?;
             self.install_ingested(run, changed, of_checkpoint, committed)
         })?;
@@ -294,7 +294,7 @@ impl DiskStore {
             }
             if committed.reading_ids() > 0 {
                 next.allow(GroupKind::Readings);
-                next.has_extended |= committed.has_extended;
+                next.has_provisional |= committed.has_provisional;
             }
         })?;
         self.check_dir()?;

@@ -3,6 +3,7 @@
 //! Invariant: the model keeps every version as numbers and texts, and applies the rule when it is
 //! asked. It shares no code with records, lines or summaries.
 
+mod estimates;
 mod many_groups;
 mod many_tenants;
 mod stored_once;
@@ -13,6 +14,7 @@ use std::cmp::Reverse;
 
 use proptest::prelude::*;
 
+use self::estimates::Stage;
 use super::histories::{Subject, ingest_snapshot};
 use super::*;
 use crate::disk::chunk::codec::Encoder;
@@ -30,7 +32,7 @@ use crate::fs::vfs::Files;
 use crate::memory::MemoryStore;
 use headcount_model::{
     Aggregate, Decimal, Digest, DistinctOf, Entry, EntryHasher, Horizon, ListOf, MeterAnswer,
-    MeterPageQuery, MeterQuestion, Order, Period, TenantSpan, Version,
+    MeterPageQuery, MeterQuestion, Order, Period, Subset, TenantSpan, Version,
 };
 
 const QUARTER_MS: u64 = 900_000;
@@ -134,6 +136,15 @@ fn filter(turn: usize) -> BTreeMap<String, BTreeSet<String>> {
     BTreeMap::from_iter(Some(("d".to_owned(), wanted)).filter(|filter| !filter.1.is_empty()))
 }
 
+/// The version of an id that counts in a meter, with its value.
+fn winner<'r>(all: &'r BTreeSet<Option<Reading>>, meter: &str) -> Option<(&'r Reading, i64)> {
+    let valued = all.iter().flatten().filter_map(|reading| {
+        let (_, value) = reading.values.iter().find(|pair| pair.0 == meter)?;
+        Some((reading, *value))
+    });
+    valued.min_by_key(|(reading, _)| reading.stage())
+}
+
 #[derive(Default, Clone)]
 struct Known {
     ids: BTreeMap<(usize, u32), BTreeSet<Option<Reading>>>,
@@ -187,17 +198,18 @@ impl Known {
     fn counting(&self, meter: &str) -> Vec<(usize, u32, &Reading, i64)> {
         let kept = self.ids.iter().filter(|(_, all)| !all.contains(&None));
         let first = kept.filter_map(|((at, id), all)| {
-            let mut all = all.iter().flatten();
-            all.find_map(|reading| {
-                Some((
-                    *at,
-                    *id,
-                    reading,
-                    reading.values.iter().find(|pair| pair.0 == meter)?.1,
-                ))
-            })
+            let (reading, value) = winner(all, meter)?;
+            reading.is_listed(all).then_some((*at, *id, reading, value))
         });
         first.collect()
+    }
+
+    /// Whether what counts for an id, with this value, is in a subset.
+    fn is_in(&self, subset: Subset, id: (usize, u32), reading: &Reading, value: i64) -> bool {
+        let winners = reading.values.iter();
+        let winners = winners.filter_map(|(meter, _)| winner(&self.ids[&id], meter));
+        let own = winners.filter(|(winner, _)| *winner == reading);
+        subset.is_all() || reading.is_in(subset, value, &Vec::from_iter(own.map(|own| own.1)))
     }
 
     fn table(&self, asked: &MeterPageQuery) -> Table {
@@ -208,7 +220,8 @@ impl Known {
             let mut buckets = asked.instants_ms.windows(2);
             let bucket =
                 buckets.position(|bounds| (bounds[0]..bounds[1]).contains(&reading.time_ms));
-            let passes = passes(reading, &asked.filter);
+            let passes = passes(reading, &asked.filter)
+                && self.is_in(asked.subset, (at, id), reading, value);
             let group = (!asked.by.is_empty()).then(|| asked.by.iter().map(text).collect());
             for group in BTreeSet::from([None, group]) {
                 if let Some(bucket) = bucket.filter(|_| passes) {
@@ -320,7 +333,11 @@ impl Known {
                 tenant: tenant(at),
                 times_ms: from..to,
                 meters: meters.iter().map(|meter| (*meter).to_owned()).collect(),
-                filter: filter(turn / 5),
+                filter: if turn % 3 == 1 {
+                    estimates::marked()
+                } else {
+                    filter(turn / 5)
+                },
                 order: [Order::Asc, Order::Desc][turn % 2],
                 after: None,
                 limit: [1, 7, 500][turn % 3] * self.page_min(),
@@ -370,6 +387,7 @@ impl Known {
             aggregate: [Aggregate::Sum, Aggregate::Count][turn % 2],
             by: vec![["d", "d", "e"][turn / 2 % 3].to_owned()],
             limits: (9, 2 * self.page_min()),
+            subset: [Subset::Usage, Subset::All, Subset::Positive][turn / 4 % 3],
             ..total_between(from, to)
         };
         let filtered = MeterPageQuery {
@@ -426,6 +444,7 @@ impl Known {
                 instants_ms: boundaries.into(),
                 by: names(["", "d", "e,d", "e", ""][at % 5]),
                 filter: filter(at / 2),
+                subset: [Subset::Usage, Subset::Reports, Subset::All][turn / 2 % 3],
                 after: None,
                 limits: [(1, self.page_min()), (2, 3 * self.page_min()), (9, 99)][at / 3 % 3],
                 top: None,
@@ -435,6 +454,7 @@ impl Known {
         self.check_cached(stores, turn);
         self.check_lists(stores, turn);
         self.check_lookups(stores);
+        self.check_reserving(stores);
         self.check_names(stores, self.horizon.is_none());
         if let Some(from_ms) = self.horizon.ms().checked_sub(1) {
             let refused = ask(stores, &total_between(from_ms, 9 * QUARTER_MS).into());
@@ -451,12 +471,14 @@ impl Known {
             let counts = found.versions.counting().find(|(meter, _)| *meter == "a");
             let (counts, posted) = (counts.map(|counting| counting.1), version(Some(reading)));
             let only_a = |version: &Version| version.only_in(|meter| meter == "a");
-            if reading.time_ms < self.horizon.ms() {
+            if reading.time_ms < self.horizon.ms() && reading.stage() == Stage::Estimate {
+                assert_eq!(counts, None);
+            } else if reading.time_ms < self.horizon.ms() {
                 assert_eq!(
                     (counts, found.expired[&hash(id)]["a"]),
                     (None, reading.revision.0)
                 );
-            } else if found.expired.is_empty() {
+            } else if self.horizon.is_none() {
                 assert_eq!(counts, Some(&posted));
             } else {
                 assert_eq!(counts.and_then(only_a), only_a(&posted));
@@ -524,6 +546,7 @@ fn total_between(from_ms: u64, to_ms: u64) -> MeterPageQuery {
         instants_ms: vec![from_ms, to_ms],
         by: Vec::new(),
         filter: BTreeMap::new(),
+        subset: Subset::All,
         after: None,
         limits: (9, 99),
         top: None,
@@ -604,6 +627,7 @@ fn posts() -> impl Strategy<Value = Vec<Post>> {
         dimensions: fields.3.into_iter().collect(),
         has_id: fields.4,
     });
+    let reading = (reading, 0..16_u8).prop_map(|(reading, number)| reading.into_step(number));
     let ids = (0..40_u32, 1..25_u32).prop_map(|(id, count)| id..id + count);
     prop::collection::vec(
         (0..TENANTS.len(), ids, prop::option::weighted(0.9, reading)),

@@ -55,6 +55,7 @@ fn page_of(at: usize, scope: &Scope) -> MeterPageQuery {
             is_whole: false,
         }),
         filter: scope.filter.clone(),
+        subset: scope.subset,
         ..total_between(scope.bounds_ms[0], scope.bounds_ms[1])
     }
 }
@@ -64,8 +65,9 @@ impl Known {
         let all = self.counting("a");
         let total = |scope: &Scope| {
             let [from, to] = scope.bounds_ms;
-            let own = all.iter().filter(|(its, _, reading, _)| {
+            let own = all.iter().filter(|(its, id, reading, value)| {
                 *its == at
+                    && self.is_in(scope.subset, (at, *id), reading, *value)
                     && (from..to).contains(&reading.time_ms)
                     && passes(reading, &scope.filter)
             });
@@ -118,7 +120,12 @@ impl Known {
             [self.horizon.ms(), u64::MAX],
             [u64::MAX, 0],
         ];
-        let scopes = periods.map(all_kinds).concat();
+        let mut scopes = periods.map(all_kinds).concat();
+        let caps = scopes[..2].iter().map(|sum| Scope {
+            subset: Subset::Positive,
+            ..sum.clone()
+        });
+        scopes.extend(Vec::from_iter(caps));
         for at in [1, 2] {
             self.spend(store, at, &scopes);
         }
