@@ -1,4 +1,4 @@
-//! Finds the losses that a tenant's expiring sum hides: wallets, and open reservations.
+//! Finds the wallets whose loss a tenant's expiring sum hides.
 //!
 //! Invariant: nothing is written. Every dimension in which a negative amount expires is examined,
 //! or its tenant is reported.
@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use headcount_client::{MeterParams, MeterTenants, ReadingsParams};
-use headcount_model::{CARRY_DIMENSION, Decimal, RESERVED_DIMENSION, shell_flag};
+use headcount_model::{CARRY_DIMENSION, Decimal, is_mark, shell_flag};
 use headcount_service_client::first_names;
 
 use crate::carry::Wallets;
@@ -26,8 +26,6 @@ pub struct Credit {
 /// What an expiry would lose in one meter.
 #[derive(Default)]
 pub struct Hidden {
-    /// The number of estimates that a carry would make permanent, or that hide a negative sum.
-    pub open_reservations: Decimal,
     /// One for each dimension that has wallets, and that no carry names.
     pub credits: Vec<Credit>,
     /// The tenants whose negative amounts have too many dimensions to examine.
@@ -45,19 +43,13 @@ impl Hidden {
         if carried.is_none() && expiry.options.allow_negative.contains(&names.name) {
             return Ok(hidden);
         }
-        let mut search = Search {
+        let search = Search {
             expiry,
             meter: &names.name,
             owners: &names.owners,
             named: carried.map_or(&[], |wallets| &wallets.flag.dimensions),
             is_carried: wallets.is_some(),
-            has_estimates: false,
         };
-        let open = search.open_reservations(names).await?;
-        search.has_estimates = open > Decimal::ZERO;
-        if search.has_estimates && (carried.is_some() || search.has_settled_credit().await?) {
-            hidden.open_reservations = open;
-        }
         if carried.is_some_and(|wallets| wallets.flag.merges_others) {
             return Ok(hidden);
         }
@@ -72,9 +64,7 @@ impl Hidden {
         dimensions.retain(|name| {
             let is_guarded =
                 |it: &Wallets| it.flag.dimensions.contains(name) || it.dropped.contains(name);
-            name != CARRY_DIMENSION
-                && name != RESERVED_DIMENSION
-                && !wallets.is_some_and(is_guarded)
+            name != CARRY_DIMENSION && !is_mark(name) && !wallets.is_some_and(is_guarded)
         });
         for dimension in &dimensions {
             hidden.credits.extend(search.credit(dimension).await?);
@@ -85,17 +75,6 @@ impl Hidden {
     /// The reasons why the expiry needs `--force`. `flag` is the meter's `--carry`.
     pub(crate) fn objections(&self, meter: &str, flag: Option<&Carry>) -> Vec<String> {
         let mut objections = Vec::new();
-        if self.open_reservations > Decimal::ZERO {
-            let harm = flag.map_or_else(
-                || format!("a negative sum of {meter} is hidden by open reservations"),
-                |flag| format!("{flag} would make the estimates of open reservations permanent"),
-            );
-            objections.push(format!(
-                "{harm} ({} in all), so settle or sweep them first (`headcount readings --where \
-                 {RESERVED_DIMENSION}:true` lists them)",
-                self.open_reservations
-            ));
-        }
         let otherwise = flag.map_or_else(
             || {
                 let flag = shell_flag("--allow-negative", meter);
@@ -142,7 +121,6 @@ struct Search<'a> {
     named: &'a [String],
     /// Whether the meter is carried now, or was before.
     is_carried: bool,
-    has_estimates: bool,
 }
 
 impl Search<'_> {
@@ -155,38 +133,6 @@ impl Search<'_> {
         params(self.meter, measure, *start, *horizon)
     }
 
-    /// The expiring sums without estimates, as a sweep would leave them.
-    fn settled(&self) -> MeterParams {
-        let sums = self.expiring("sum");
-        sums.filter(RESERVED_DIMENSION, "")
-            .filter(RESERVED_DIMENSION, "false")
-    }
-
-    /// The number of expiring reservations; 0 if they all have zeros, which change no balance.
-    async fn open_reservations(&self, names: &Meter) -> Result<Decimal, Error> {
-        if !names.dimensions.contains(RESERVED_DIMENSION) && names.crowded.is_empty() {
-            return Ok(Decimal::ZERO);
-        }
-        let open = |measure| {
-            let open = self.expiring(measure).filter(RESERVED_DIMENSION, "true");
-            self.pages(open, &[])
-        };
-        let mut has_amount = false;
-        let note = |_: &str, sum| has_amount |= sum != Decimal::ZERO;
-        open("sum").total(note).await?;
-        if !has_amount {
-            return Ok(Decimal::ZERO);
-        }
-        open("count").total(|_, _| {}).await
-    }
-
-    async fn has_settled_credit(&self) -> Result<bool, Error> {
-        let mut has_credit = false;
-        let note = |_: &str, sum| has_credit |= sum < Decimal::ZERO;
-        self.pages(self.settled(), &[]).total(note).await?;
-        Ok(has_credit)
-    }
-
     /// Returns a wallet of the dimension that shows that balances would be lost.
     async fn credit(&self, dimension: &str) -> Result<Option<Credit>, Error> {
         let is_negative = |sum| sum < Decimal::ZERO;
@@ -197,9 +143,6 @@ impl Search<'_> {
             is_negative(sum)
         };
         let mut credit = self.find(self.expiring("sum"), dimension, note).await?;
-        if credit.is_none() && self.has_estimates {
-            credit = self.find(self.settled(), dimension, is_negative).await?;
-        }
         if self.is_carried && credit.is_none() && has_sum {
             // A wallet whose purchase stays must keep the debt that expires.
             credit = self.find(unexpired("sum"), dimension, is_negative).await?;

@@ -3,7 +3,6 @@
 
 import { read } from "./dom.js";
 import { unexpired, withSince } from "./horizon.js";
-import { withoutEstimates } from "./measures.js";
 
 /** @typedef {import("./period.js").Span & {tz: string}} Period */
 
@@ -20,7 +19,7 @@ const SEARCH_MS = 10_000;
  * @param {AbortSignal} signal
  */
 export async function busiestMeter(meters, pathOf, { from, to, tz }, signal) {
-  const query = withoutEstimates(new URLSearchParams({ from, ...(to && { to }), tz, measure: "count", consistency: "eventual" }));
+  const query = new URLSearchParams({ from, ...(to && { to }), tz, measure: "count", consistency: "eventual" });
   const limited = AbortSignal.any([signal, AbortSignal.timeout(SEARCH_MS)]);
   const counts = meters.slice(0, METERS_MAX).map(({ meter }) => ({ meter, readings: 0 }));
   const waiting = counts.values();

@@ -5,7 +5,7 @@ import { pageOf } from "./address.js";
 import { csvField, filePart, marksOf } from "./csv.js";
 import { amount } from "./decimal.js";
 import { h, name, read } from "./dom.js";
-import { preferredMeasure, withoutEstimates } from "./measures.js";
+import { preferredMeasure } from "./measures.js";
 
 /** @typedef {import("./entries.js").Selection & {of: string, tz: string, linkedFrom: string}} Selection */
 /** @typedef {import("./meter.js").Answer} Answer */
@@ -20,10 +20,7 @@ const ROUTE = "tenant/meter";
 const paramsOf = (fields, where) => new URLSearchParams([...Object.entries(fields), ...where.map((filter) => ["where", filter])]);
 
 /** @type {(selection: Selection) => URLSearchParams} */
-function queryOf({ tenant, meter, from, to, tz, of, where, isFiltered }) {
-  const query = paramsOf({ tenant, meter, from, to, tz, measure: "count", by: of }, where);
-  return isFiltered ? withoutEstimates(query) : query;
-}
+const queryOf = ({ tenant, meter, from, to, tz, of, where }) => paramsOf({ tenant, meter, from, to, tz, measure: "count", by: of }, where);
 
 /** @type {(answer: Answer, of: string) => Entry[]} */
 const entriesOf = ({ groups = [] }, of) =>

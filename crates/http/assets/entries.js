@@ -4,14 +4,13 @@
 import { csvField, filePart, marksOf } from "./csv.js";
 import { parseExactly } from "./decimal.js";
 import { read } from "./dom.js";
-import { withoutEstimates } from "./measures.js";
 
 /**
  * @typedef {{id: string | null, time: string, revision: string, values: Record<string, string>,
  *   dimensions: Record<string, string>}} Entry
  */
 /** @typedef {import("./notices.js").Exactness & {readings: Entry[], next_cursor?: string}} Page */
-/** @typedef {import("./period.js").Span & {tenant: string, meter: string, where: string[], isFiltered: boolean}} Selection */
+/** @typedef {import("./period.js").Span & {tenant: string, meter: string, where: string[], by: string[]}} Selection */
 
 /** The readings of a page, and the requests that fill it: with a rare `where`, an answer may be short or empty. */
 const PAGE_READINGS = 20;
@@ -22,9 +21,11 @@ const DOWNLOAD_LIMITS = [10_000, 1000];
 const ROUTE = "tenant/readings";
 
 /** @type {(selection: Selection) => URLSearchParams} */
-function queryOf({ tenant, meter, from, to, where, isFiltered }) {
-  const query = new URLSearchParams([...Object.entries({ tenant, meter, from, to, order: "desc" }), ...where.map((it) => ["where", it])]);
-  return isFiltered ? withoutEstimates(query) : query;
+function queryOf({ tenant, meter, from, to, where, by }) {
+  // A list has the estimates of open reservations, but must add up to its chart, which has them only if it names their marks.
+  const hasEstimates = [...by, ...where].some((it) => /^headcount_(reserved|release_at)(:|$)/.test(it));
+  const filters = hasEstimates ? where : [...where, "headcount_reserved:"];
+  return new URLSearchParams([...Object.entries({ tenant, meter, from, to, order: "desc" }), ...filters.map((it) => ["where", it])]);
 }
 
 /**

@@ -1,12 +1,9 @@
-// The measures of a meter: their names, what they leave out, and the measure that the user last chose for each meter.
+// The measures of a meter: their names, and the measure that the user last chose for each meter.
 // Invariant: a measure in the address wins over a remembered one, and the page works without the browser's storage.
 
 import { name, urlOf } from "./dom.js";
 
 /** @typedef {{measure: string, of: string}} Measure `of` is the dimension of a distinct count, and otherwise empty. */
-
-/** The dimension that marks the estimate of an open reservation. */
-const RESERVED = "headcount_reserved";
 
 /** @type {Record<string, string>} */
 export const MEASURES = { sum: "Sum", count: "Count", max: "Maximum", latest: "Latest", distinct: "Distinct values" };
@@ -57,13 +54,4 @@ export function pinMeasure(address) {
   const { measure, of } = preferredMeasure(meter);
   address.set("measure", measure);
   if (of && !address.get("of")) address.set("of", of);
-}
-
-/** @type {(names: string[]) => boolean} Whether a dimension or a filter asks for the estimates of open reservations. */
-export const namesEstimates = (names) => names.some((it) => it.split(":")[0] === RESERVED);
-
-/** @type {(query: URLSearchParams) => URLSearchParams} Leaves out estimates, unless the query names their dimension. */
-export function withoutEstimates(query) {
-  const names = ["by", "of"].flatMap((key) => query.get(key)?.split(",") ?? []);
-  return namesEstimates([...names, ...query.getAll("where")]) ? query : new URLSearchParams([...query, ["where", `${RESERVED}:`]]);
 }

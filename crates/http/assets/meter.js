@@ -5,7 +5,7 @@ import { csvField, dimensionColumns, filePart, marksOf, saveCsv } from "./csv.js
 import { amount } from "./decimal.js";
 import { figure, h } from "./dom.js";
 import { unexpired, withSince } from "./horizon.js";
-import { measurePhrase, namesEstimates, withoutEstimates } from "./measures.js";
+import { measurePhrase } from "./measures.js";
 import { groupSuffix, pickedAt, pickedSpan } from "./narrowing.js";
 import { addressOf, allTime, instantLabel, periodLabel, spanOf, withinSpan } from "./period.js";
 import { GROUPS_MAX } from "./ranking.js";
@@ -102,20 +102,6 @@ const headlineOf = ({ total, meter, measure, of, exact }, period, where) => [
   h("span", { class: "quiet" }, ` · ${period}`, groupSuffix(where)),
 ];
 
-/**
- * Whether the page must filter out estimates. Running totals serve groups only without a filter, so groups
- * and counted values go unfiltered if the meter has no reservations.
- * @param {URLSearchParams} query
- * @param {() => Promise<{meters: import("./usage-form.js").Meter[], exact: boolean, truncated?: boolean}>} listMeters
- */
-export async function needsFilter(query, listMeters) {
-  const names = ["by", "of"].flatMap((key) => query.get(key)?.split(",") ?? []);
-  if (namesEstimates(names)) return false;
-  const list = names.length ? await listMeters().catch(() => null) : null;
-  const known = list?.exact && !list.truncated && list.meters.find(({ meter }) => meter === query.get("meter"));
-  return !known || namesEstimates(known.dimensions);
-}
-
 /** @type {(query: URLSearchParams, where: string[]) => URLSearchParams} */
 const filtered = (query, where) => new URLSearchParams([...query, ...where.map((filter) => ["where", filter])]);
 
@@ -125,13 +111,12 @@ const filtered = (query, where) => new URLSearchParams([...query, ...where.map((
  * @param {Ask} ask
  * @param {URLSearchParams} chosen
  * @param {import("./narrowing.js").Narrowing} narrowing
- * @param {boolean} isFiltered Whether to leave out estimates.
  */
-async function readNarrowed(ask, chosen, { bar, where }, isFiltered) {
+async function readNarrowed(ask, chosen, { bar, where }) {
   const by = chosen.get("by")?.split(",") ?? [];
   const ofGroup = where.filter((filter) => by.includes(filter.split(":")[0]));
   const ofAll = where.filter((filter) => !ofGroup.includes(filter));
-  const query = isFiltered ? withoutEstimates(filtered(chosen, ofAll)) : filtered(chosen, ofAll);
+  const query = filtered(chosen, ofAll);
   const whole = await readGroups(ask, query);
   const span = pickedSpan(whole.answer.buckets, bar) ?? spanOf(whole.answer.buckets);
   const ranking = span.from === bar ? await readGroups(ask, withinSpan(query, span)) : whole;
@@ -144,11 +129,11 @@ async function readNarrowed(ask, chosen, { bar, where }, isFiltered) {
  * Reads a period, and returns the parts of the page for it.
  * @param {Ask} ask
  * @param {URLSearchParams} chosen
- * @param {{narrowing: import("./narrowing.js").Narrowing, isFiltered: boolean, since: string}} options `since` is the
+ * @param {{narrowing: import("./narrowing.js").Narrowing, since: string}} options `since` is the
  *   horizon, if the period begins earlier.
  */
-export async function readMeter(ask, chosen, { narrowing, isFiltered, since }) {
-  const { query, by, ofAll, span, whole: { answer, hasAll }, ranking, lead } = await readNarrowed(ask, withSince(chosen, since), narrowing, isFiltered);
+export async function readMeter(ask, chosen, { narrowing, since }) {
+  const { query, by, ofAll, span, whole: { answer, hasAll }, ranking, lead } = await readNarrowed(ask, withSince(chosen, since), narrowing);
   const { tenant, meter, measure, of = "", tz, buckets } = answer;
   const { exact, missing_partitions } = [answer, ranking.answer].find((it) => !it.exact) ?? lead;
   const groups = groupsOf(answer, by);
@@ -174,7 +159,7 @@ export async function readMeter(ask, chosen, { narrowing, isFiltered, since }) {
     meaning: meaning.filter(Boolean).join(" "),
     legend: legendOf(series, filtersOf, pickedAt(buckets, narrowing.bar)),
     grouping: { by, groups: groupsOf(ranking.answer, by), hasAll: ranking.hasAll, total: ranking.answer.total, measure, caption, series, whereOf: filtersOf },
-    source: { tenant, meter, of, tz, ...span, linkedFrom, isFiltered, where: narrowing.where, since, period },
+    source: { tenant, meter, of, tz, ...span, linkedFrom, by, where: narrowing.where, since, period },
     content: contentOf(amountsOf(answer), series, measure),
     isEmpty: of ? answer.total === "0" : groups.length === 0 && buckets.every(({ value }) => value === (addsUp(measure) ? "0" : null)),
     save: () => save(answer, by, ofAll),

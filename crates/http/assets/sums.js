@@ -5,7 +5,7 @@
 import { amount } from "./decimal.js";
 import { Failure, count, digits, h, read } from "./dom.js";
 import { unexpired, withSince } from "./horizon.js";
-import { measurePhrase, preferredMeasure, withoutEstimates } from "./measures.js";
+import { measurePhrase, preferredMeasure } from "./measures.js";
 import { allTime } from "./period.js";
 import { pauseAfter, refreshing } from "./refresh.js";
 
@@ -25,7 +25,7 @@ async function readSums(tenant, since, signal) {
     const { measure, of } = preferredMeasure(meter);
     const query = withSince(new URLSearchParams({ tenant, meter, ...allTime() }), since);
     /** @type {(measured: Record<string, string>) => Promise<Sum>} */
-    const ask = (measured) => read(`tenant/meter?${query}&${withoutEstimates(new URLSearchParams(measured))}`, signal);
+    const ask = (measured) => read(`tenant/meter?${query}&${new URLSearchParams(measured)}`, signal);
     const sum = await ask({ measure, ...(of && { of }) }).catch((failure) => {
       // A tenant with too many distinct values must not end the round for the other tenants.
       if (of && failure.status === 400) return ask({ measure: "count" });

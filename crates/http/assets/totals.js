@@ -7,7 +7,6 @@ import { csvField, filePart, marksOf } from "./csv.js";
 import { readIds } from "./cut-ids.js";
 import { Failure, read } from "./dom.js";
 import { unexpired, withSince } from "./horizon.js";
-import { withoutEstimates } from "./measures.js";
 import { queryOf, spanOf } from "./period.js";
 import { GROUPS_MAX } from "./ranking.js";
 import { addsUp, amountsOf, groupsOf } from "./stacks.js";
@@ -43,7 +42,7 @@ export const ranks = ({ meter, order }) => Boolean(meter) && !order;
 
 /** @type {(selection: Selection) => URLSearchParams} Without the parameters that differ between the requests. */
 function baseQuery(selection) {
-  const query = selection.meter ? withoutEstimates(queryOf(selection)) : queryOf(selection);
+  const query = queryOf(selection);
   for (const name of ["meter", "by", "order", "top", "bar"]) query.delete(name);
   return query;
 }

@@ -126,11 +126,10 @@ async function ofCohorts(reading, query) {
 
 /** @type {(reading: Reading, query: URLSearchParams) => Promise<Report>} */
 async function ofMeter(reading, query) {
-  const { needsFilter, readMeter, readings, whyEmpty } = await import("./meter.js").catch(notLoaded("meters"));
+  const { readMeter, readings, whyEmpty } = await import("./meter.js").catch(notLoaded("meters"));
   /** @type {import("./meter.js").Ask} */
   const ask = (asked) => get(reading, "tenant/meter", asked);
-  const isFiltered = await needsFilter(query, () => get(reading, "tenant/meters"));
-  const report = await unexpired((since) => readMeter(ask, query, { narrowing: reading.narrowing, isFiltered, since }));
+  const report = await unexpired((since) => readMeter(ask, query, { narrowing: reading.narrowing, since }));
   return { ...report, readings, explain: async () => [await whyEmpty(ask, reading.choice, pageOf(reading.tenant), reading.signal)] };
 }
 

@@ -6,14 +6,14 @@
 use std::collections::BTreeSet;
 
 use headcount_client::{ClientError, MeterPage, MeterParams, MeterTenants, PublicClient};
-use headcount_model::{Decimal, Measure, RESERVED_DIMENSION};
+use headcount_model::{Decimal, Measure, is_mark};
 use headcount_service_client::List;
 use jiff::Timestamp;
 
+use super::UsageArgs;
 use super::meter_layout::MeterLayout;
 use super::output::Output;
 use super::pager::{PageText, Report};
-use super::{UsageArgs, estimates};
 use crate::cli::client::known_names::KnownNames;
 use crate::cli::client::listing::ListError;
 
@@ -62,11 +62,7 @@ pub(super) struct MeterReport<'a> {
 }
 
 impl<'a> MeterReport<'a> {
-    pub(super) async fn new(
-        client: &PublicClient,
-        args: &'a UsageArgs,
-        meter: &'a str,
-    ) -> Result<Self, ListError> {
+    pub(super) fn new(args: &'a UsageArgs, meter: &'a str) -> Result<Self, ListError> {
         if Measure::named(&args.measure).is_some_and(|measure| measure != Measure::Distinct) {
             return Err(ListError(format!(
                 "--measure {} counts ids; with --meter, use sum, count, max, latest, distinct or \
@@ -74,15 +70,11 @@ impl<'a> MeterReport<'a> {
                 args.measure
             )));
         }
-        let mut params = args.meter_params(meter, Timestamp::now());
-        if let Some((name, text)) = estimates::filter(client, args, meter).await {
-            params = params.filter(name, text);
-        }
         Ok(Self {
             args,
             tenants: args.meter_tenants(),
             meter,
-            params,
+            params: args.meter_params(meter, Timestamp::now()),
             layout: MeterLayout::new(args, meter),
             seen: Seen::default(),
         })
@@ -155,7 +147,7 @@ impl Report for MeterReport<'_> {
         } else if !exact || seen.is_warned || seen.has_amounts && has_groups {
             return None;
         }
-        let asked = args.dimensions().filter(|name| *name != RESERVED_DIMENSION);
+        let asked = args.dimensions().filter(|name| !is_mark(name));
         if let Some(tenant) = &args.tenant {
             let known = KnownNames::of(client.all_meters_of(tenant.as_str()).await)?;
             return known.unknown_in_meter(self.meter, asked);

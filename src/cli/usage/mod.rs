@@ -7,7 +7,6 @@ mod args;
 mod cohort_table;
 mod cohorts;
 mod cohorts_args;
-mod estimates;
 mod ids;
 mod layout;
 mod meter;
@@ -44,7 +43,7 @@ pub(crate) async fn usage(args: &UsageArgs) -> Result<bool, ListError> {
     let service = &args.list.connect(args.json, &progress)?;
     let printed = match &args.meter {
         Some(meter) => {
-            let report = MeterReport::new(&service.api, args, meter).await?;
+            let report = MeterReport::new(args, meter)?;
             print_pages(args, service, report, &progress).await
         }
         None => print_pages(args, service, IdReport::new(args), &progress).await,

@@ -144,7 +144,7 @@ fn mistakes_and_incomplete_answers_fail() {
         (first.clone(), "repeats a page"),
         (problem(403), "incomplete after 1 tenant:"),
     ] {
-        let (url, _) = scripted(vec![problem(404), first.clone(), second]);
+        let (url, _) = scripted(vec![first.clone(), second]);
         let command = "usage --meter m --by d --format ndjson --consistency session";
         let printed = failure(&url, command, why);
         assert!(!printed.contains("\"exact\":true"), "{printed}");
@@ -241,26 +241,6 @@ async fn estimates_are_hidden_unless_a_flag_names_their_dimension() {
     assert_ne!(out("a --measure digest"), digest);
     assert_eq!(parsed(&out(reserved))["total"], "8000");
     assert!(out("a --by headcount_reserved").contains("headcount_reserved=true  8,000"));
-}
-
-#[test]
-fn groups_keep_their_running_total_if_the_meter_has_no_reservations() {
-    let names = |dimensions: &[&str], truncated: bool| {
-        let meters = json!([{"meter": "m", "dimensions": dimensions}]);
-        let answer = json!({"meters": meters, "truncated": truncated, "exact": true});
-        (200, answer)
-    };
-    for (lookup, is_filtered) in [
-        (names(&["d"], false), false),
-        (names(&["d"], true), true),
-        (names(&["d", "headcount_reserved"], false), true),
-        (problem(503), true),
-    ] {
-        let (url, targets) = scripted(vec![lookup, problem(403)]);
-        failure(&url, "usage a --meter m --by d", "403");
-        let target = targets.iter().nth(1).expect("a request");
-        assert_eq!(target.contains("where="), is_filtered, "{target}");
-    }
 }
 
 /// A node whose tenant `a` uses two models on the first day, and one of them on the second.

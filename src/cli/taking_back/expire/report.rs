@@ -91,7 +91,6 @@ fn carried_json(split: &MeterSplit) -> Option<Value> {
         "meter": wallets.flag.meter,
         "balances": wallets.tally.named.iter().map(balance).collect::<Value>(),
         "more_balances": wallets.tally.unnamed,
-        "open_reservations": hidden.open_reservations.to_string(),
         "merged_dimensions": merged,
     }))
 }
