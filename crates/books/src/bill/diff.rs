@@ -11,7 +11,7 @@ use std::io;
 use std::iter::Peekable;
 use std::path::Path;
 
-use headcount_model::{Version, VersionParts};
+use headcount_model::{Precedence, Version, VersionParts};
 use headcount_runtime::sort::Sorter;
 
 use crate::format::line::{Entry, Line};
@@ -150,10 +150,10 @@ impl<'a> IdEntry<'a> {
     }
 }
 
-/// A version's precedence by revision and time. The lowest rank wins.
-pub(crate) fn rank(version: &Version) -> (Reverse<u64>, u64) {
+/// A version's precedence and its time. The lowest rank wins.
+pub(crate) fn rank(version: &Version) -> (Reverse<Precedence>, u64) {
     let parts = version.parts();
-    (Reverse(parts.revision), parts.time_ms)
+    (Reverse(parts.precedence()), parts.time_ms)
 }
 
 fn in_meter(version: &Version, meter: &str) -> Option<Version> {

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use headcount_client::{MeterValue, ReadingLookup};
-use headcount_model::{Decimal, ItemHash, Version};
+use headcount_model::{Decimal, ItemHash, Precedence, Version};
 
 use super::diff::{Change, Doubt, rank};
 use crate::format::line::{Line, time_ms};
@@ -25,25 +25,35 @@ pub(crate) fn id_to_look_up(change: &Change) -> Option<&str> {
 /// posted again after the list was read.
 pub(crate) fn is_back(billed: &Version, found: &ReadingLookup) -> bool {
     let parts = billed.parts();
-    parts.values().any(|(meter, value)| {
-        found.meters.get(meter).is_some_and(|now| {
-            let dimensions = now.dimensions.iter().map(|(name, text)| (&**name, &**text));
-            rank_of(now) == Some(rank(billed))
-                && Decimal::value(&now.value).ok() == Some(value)
-                && dimensions.eq(parts.dimensions())
+    !is_blank(billed)
+        && parts.values().any(|(meter, value)| {
+            found.meters.get(meter).is_some_and(|now| {
+                let dimensions = now.dimensions.iter().map(|(name, text)| (&**name, &**text));
+                rank_of(now) == Some(rank(billed))
+                    && Decimal::value(&now.value).ok() == Some(value)
+                    && dimensions.eq(parts.dimensions())
+            })
         })
-    })
 }
 
-fn rank_of(found: &MeterValue) -> Option<(Reverse<u64>, u64)> {
-    Some((Reverse(found.revision), time_ms(&found.time).ok()?))
+/// Whether a version has only zeros at revision 0. An estimate that arrives later makes those a
+/// cancellation, which is stored, but in no list.
+fn is_blank(version: &Version) -> bool {
+    let parts = version.parts();
+    parts.revision == 0 && parts.amounts().all(|amount| amount == Decimal::ZERO)
+}
+
+fn rank_of(found: &MeterValue) -> Option<(Reverse<Precedence>, u64)> {
+    let names = Vec::from_iter(found.dimensions.keys().map(String::as_str));
+    let precedence = Precedence::of(found.revision, &names.join(","));
+    Some((Reverse(precedence), time_ms(&found.time).ok()?))
 }
 
 /// Whether each meter of a billed version now has a different version of equal or better rank. An
 /// expired version is dated before every open period, so only its revision matters.
 fn has_successor(billed: &Version, found: &ReadingLookup) -> bool {
     let mut ranks = billed.meters().map(|meter| match found.expired.get(meter) {
-        Some(revision) => Some((Reverse(*revision), 0)),
+        Some(revision) => Some((Reverse(Precedence::Revision(*revision)), 0)),
         None => found.meters.get(meter).and_then(rank_of),
     });
     ranks.all(|now| now.is_some_and(|now| now <= rank(billed))) && !is_back(billed, found)

@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 
-use headcount_model::{CARRY_DIMENSION, CarryTag, Decimal, RESERVED_DIMENSION};
+use headcount_model::{CARRY_DIMENSION, CarryTag, Decimal, RESERVED_DIMENSION, is_cancellation};
 use jiff::Timestamp;
 
 use crate::format::line::Entry;
@@ -36,6 +36,12 @@ pub(crate) fn is_cancelled(entry: &Entry<'_>) -> bool {
             .values
             .iter()
             .all(|(_, value)| *value == Decimal::ZERO)
+}
+
+/// Whether the entry reports a level, which a cancellation by its usual revisions does not.
+pub(crate) fn is_report(entry: &Entry<'_>) -> bool {
+    let amounts = entry.values.iter().map(|(_, value)| *value);
+    !(entry.dimensions.is_empty() && is_cancellation(entry.revision, "", amounts))
 }
 
 /// Decides which values one period of one tenant bills.

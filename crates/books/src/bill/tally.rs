@@ -161,6 +161,8 @@ impl<'a> Tally<'a> {
                     },
                     _ if !effect.is_kept => {}
                     State::Max(max) => *max = Some(value).max(*max),
+                    State::Latest(_)
+                        if self.period.skips_cancellations && !memos::is_report(entry) => {}
                     State::Latest(latest) => *latest = Some((entry.time_ms, value)).max(*latest),
                 }
             }

@@ -4,7 +4,7 @@
 //! have. One tenant may lack a name for good reasons, so its folder is refused only for a near
 //! miss.
 
-use headcount_model::{Aggregate, CARRY_DIMENSION, Decimal, RESERVED_DIMENSION};
+use headcount_model::{Aggregate, CARRY_DIMENSION, Decimal, is_mark};
 use headcount_service_client::ServiceClient;
 
 use crate::error::Error;
@@ -66,7 +66,7 @@ impl Named<'_> {
 /// Whether the meter has any dimension that the sender chose.
 fn has_dimensions(names: &Names, meter: &str) -> bool {
     let mut dimensions = names.dimensions(meter);
-    dimensions.any(|name| name != RESERVED_DIMENSION && name != CARRY_DIMENSION)
+    dimensions.any(|name| !is_mark(name) && name != CARRY_DIMENSION)
 }
 
 /// Looks up the billed meters, and the dimensions that flags name, where a list may lack them.

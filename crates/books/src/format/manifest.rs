@@ -67,6 +67,9 @@ pub struct Period {
     pub meters: Vec<String>,
     /// The dimensions by which totals are grouped.
     pub by: Vec<String>,
+    /// Whether `latest` skips cancellations. In a period that 0.11 has closed, they report 0.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_cancellations: bool,
 }
 
 /// Parses a period boundary that has already been validated.
@@ -222,6 +225,7 @@ pub(crate) mod tests {
         Manifest {
             version: VERSION,
             period: Period {
+                skips_cancellations: false,
                 from: from.to_owned(),
                 to: to.to_owned(),
                 meters: vec!["tokens".to_owned()],

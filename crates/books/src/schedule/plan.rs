@@ -246,6 +246,7 @@ impl Request {
                 to,
                 meters,
                 by,
+                skips_cancellations: true,
             }),
             _ => Err(format!(
                 "a closing has at most {METERS_MAX} meters, and {DIMENSIONS_MAX} dimensions in --by"

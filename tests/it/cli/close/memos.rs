@@ -59,6 +59,75 @@ async fn an_estimate_is_not_billed_and_its_settlement_is_an_adjustment() {
     }
 }
 
+async fn reserve(node: &Node, id: u64) {
+    let mut estimate = reading("a", id, "05-10", 4000, 0);
+    estimate["limits"] = json!([]);
+    estimate.as_object_mut().unwrap().remove("revision");
+    post(node, "/reserve", estimate).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reservation_is_billed_when_and_where_it_is_settled() {
+    let (node, books) = (Node::start(&[]), Books::new());
+    post(&node, "/readings", reading("a", 1, "05-02", 6, 0)).await;
+    for id in 2..6 {
+        reserve(&node, id).await;
+    }
+    books.close(node.url(), &format!("{MAY} --meter cost:latest"));
+    let ends = [(2, "05-09", 8), (3, "06-01", 20), (4, "05-11", 0)];
+    let ends = ends.map(|(id, day, cost)| reading("a", id, day, cost, 0));
+    post(&node, "/readings", json!(ends)).await;
+    books.close(node.url(), "--to 2025-07-01");
+    let expected = [
+        "a,cost,05-01,06-01,8,1,true,14",
+        "a,cost:latest,05-01,06-01,2,1,true,8",
+        "a,cost,06-01,07-01,20,1,false,20",
+        "a,cost:latest,06-01,07-01,20,1,false,20",
+    ];
+    assert_eq!(books.csv()[1..], expected);
+
+    // Like a restore of a backup in which one of the calls was still running.
+    let restored = Node::start(&[]);
+    let kept = json!([reading("a", 1, "05-02", 6, 0), ends[1]]);
+    post(&restored, "/readings", kept).await;
+    let mut running = reading("a", 2, "05-09", 4000, 0);
+    running["dimensions"] =
+        json!({"headcount_reserved": true, "headcount_release_at": 1_u64 << 43});
+    post(&restored, "/readings", running).await;
+    books.refuses(restored.url(), "--to 2025-08-01", "post again");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn zeros_that_become_a_cancellation_after_their_closing_are_no_loss() {
+    let (node, books) = (Node::start(&[]), Books::new());
+    post(&node, "/readings", reading("a", 1, "05-10", 0, 0)).await;
+    books.close(node.url(), MAY);
+    let mut estimate = reading("a", 1, "05-10", 4000, 0);
+    estimate["dimensions"] = json!({"headcount_reserved": true, "headcount_release_at": 1});
+    post(&node, "/readings", estimate).await;
+    books.close(node.url(), "--to 2025-07-01");
+    assert!(books.billed("a").is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn latest_skips_a_cancellation_but_no_report_of_zero() {
+    let (node, books) = (Node::start(&[]), Books::new());
+    for (tenant, revision) in [("cancelled", 1), ("corrected", 3), ("reported", 0)] {
+        let mut zero = reading(tenant, 2, "05-10", 0, revision);
+        zero["dimensions"] = json!({});
+        post(
+            &node,
+            "/readings",
+            json!([reading(tenant, 1, "05-02", 12, 0), zero]),
+        )
+        .await;
+    }
+    books.close(node.url(), &MAY.replace("cost", "cost:latest"));
+    let values = books.csv().into_iter().skip(1);
+    let values = values.map(|row| row.split(',').nth(4).map(str::to_owned));
+    assert_eq!(Vec::from_iter(values.flatten()), ["12", "0", "0"]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_carry_is_not_billed_but_another_use_of_its_dimension_is() {
     let (node, books) = (Node::start(&[]), Books::new());

@@ -51,11 +51,14 @@ impl Reading {
         let user = dice.of(&["", "ann", "bob", "cy"]);
         let marks = [RESERVED, RESERVED, CARRIED, HAND_LUGGAGE];
         let mark = marks.get(dice.below(10) as usize).copied();
+        let revision = dice.below(revisions);
+        // The service would drop it from a correction.
+        let mark = mark.filter(|mark| *mark != RESERVED || revision == 0);
         let dimensions = [("model", dice.of(&["", "l", "s"])), ("user", user)];
         let dimensions = dimensions.into_iter().chain(mark);
         Self {
             id: dice.below(IDS),
-            revision: Reverse(dice.below(revisions)),
+            revision: Reverse(revision),
             month: FIRST_MONTH - 1 + dice.below(8),
             day: 1 + dice.below(2),
             values: meters
@@ -73,6 +76,10 @@ impl Reading {
 
     fn is_cancelled(&self, meter: &str) -> bool {
         self.revision.0 > 0 && self.dimensions.is_empty() && self.values[meter] == 0
+    }
+
+    fn is_report(&self) -> bool {
+        self.revision.0 > 2 || !self.values.keys().all(|meter| self.is_cancelled(meter))
     }
 
     fn json(&self, tenant: &str, values: &Value) -> Value {
@@ -128,11 +135,9 @@ fn measure(meter: &str, suffix: &str, readings: &[&Reading]) -> i64 {
         "" => values.sum(),
         "max" => values.max().unwrap_or(0),
         "latest" => {
-            all.map(|reading| reading.day)
-                .zip(values)
-                .max()
-                .unwrap_or_default()
-                .1
+            let reports = all.filter(|reading| reading.is_report());
+            let timed = reports.map(|reading| (reading.day, reading.values[meter]));
+            timed.max().unwrap_or_default().1
         }
         _ => {
             let users = all.filter_map(|reading| reading.dimensions.get("user"));
