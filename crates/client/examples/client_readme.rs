@@ -4,7 +4,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use headcount_client::{Client, Limit, MeterParams, Reading, UsageParams};
+use headcount_client::{Client, Limit, MeterParams, Reading, ReserveOutcome, UsageParams};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -46,26 +46,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 async fn call_model(client: &Client, id: &str) -> Result<bool, Box<dyn std::error::Error>> {
     let estimate = Reading::new("acme", id).value("tokens", 800);
-    let estimate = estimate.dimension("headcount_reserved", true);
     let quota = Limit::sum("tokens", 1000).from("2025-05-01");
     let client = client.with_deadline(Duration::from_secs(5));
-    let spent = client.spend(estimate, &[quota]).await;
-    let (may_count, sent) = match &spent {
-        Ok(outcome) => (outcome.may_count, &outcome.reading),
-        Err(error) => (error.may_count, &*error.reading),
+    let ReserveOutcome::Admitted(mut call) = client.reserve(estimate, &[quota], None).await? else {
+        return Ok(false);
     };
-    if may_count {
-        // Cancel the estimate, or it may use up quota although the request is not served.
-        let mut zeros = sent.clone().value("tokens", 0).revision(1);
-        zeros.dimensions.clear();
-        client.add_reading(zeros).await?;
-    }
-    let outcome = spent?;
-    if outcome.admitted {
-        // Serve the request, then settle with the real amount.
-        let mut used = outcome.reading.value("tokens", 640).revision(2);
-        used.dimensions.remove("headcount_reserved");
-        client.add_reading(used).await?;
-    }
-    Ok(outcome.admitted)
+    // Serve the request, and note what it has used.
+    call.add("tokens", 640)?;
+    call.set_dimension("model", "large")?;
+    call.settle()?;
+    Ok(true)
 }

@@ -31,7 +31,8 @@ mod wrong_protocol;
 
 pub use batching::{
     Client, Conflict, Count, DeliveryError, DeliveryErrorKind, Failure, Item, Lookup, MeterPages,
-    MeterValue, Options, Pages, ReadError, ReadingLookup, ReadingPages,
+    MeterValue, Options, Pages, ReadError, ReadingLookup, ReadingPages, Reservation,
+    ReserveOutcome, UnnotedError,
 };
 pub use cohorts::{Cohort, TenantCohorts};
 pub use error::{ClientError, RefusalCode};

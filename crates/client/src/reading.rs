@@ -111,7 +111,7 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
         .map_err(|why| format!("{name:?} can't name a meter or a dimension, which {why}"))
 }
 
-fn check_value(text: &str) -> Result<Decimal, DecimalError> {
+pub(super) fn check_value(text: &str) -> Result<Decimal, DecimalError> {
     if text.len() <= VALUE_CHARS_MAX {
         Decimal::value(text)
     } else {

@@ -2,6 +2,8 @@
 //!
 //! Invariant: only a coordinator's own answer is a decision. A proxy's 200 or 402 is an error.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use reqwest::StatusCode;
 use serde::{Deserialize, Serialize, Serializer};
@@ -18,8 +20,9 @@ const MAY_COUNT: &str = "; the reading may count, so repeat the spend or post ze
 
 /// The greatest amount that a [spend](crate::Client::spend) may raise a tenant's total to.
 ///
-/// The spend's reading must count in the total: it has the meter, lies in the period, and matches
-/// the filters. Without a period, the limit covers all time, which is refused once readings have
+/// The spend's reading must have the meter and the filtered dimensions, and lie in the period. If a
+/// filter names another value than the reading has, the limit is [skipped](LimitState::skipped).
+/// Without a period, the limit covers all time, which is refused once readings have
 /// [expired](SpendError::expired_before).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[must_use]
@@ -113,6 +116,9 @@ pub struct LimitState {
     pub remaining: String,
     /// Whether this limit refused the spend.
     pub exceeded: bool,
+    /// Whether a filter names another value than the reading has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skipped: bool,
 }
 
 /// The decision about a spend.
@@ -129,8 +135,7 @@ pub struct SpendOutcome {
     pub may_count: bool,
     /// The limits, in the order of the request.
     pub limits: Vec<LimitState>,
-    /// The reading as it was sent, with its time. To settle, add it with the real amounts and
-    /// revision 2. Revision 1 is for the sweep that cancels abandoned reservations.
+    /// The reading as it was sent, with its time.
     pub reading: Reading,
 }
 
@@ -179,10 +184,30 @@ pub(super) enum Decision {
     Refused(Vec<LimitState>),
 }
 
+/// Whether a request stores a reading or an estimate.
+#[derive(Clone, Copy)]
+pub(super) enum SpendRoute {
+    Spend,
+    Reserve { release_after: Option<Duration> },
+}
+
+impl SpendRoute {
+    pub(super) fn path(self) -> &'static str {
+        match self {
+            Self::Spend => "spend",
+            Self::Reserve { .. } => "reserve",
+        }
+    }
+}
+
 /// Returns the request body for a reading that has a time.
-pub(super) fn encode(reading: &Reading, limits: &[Limit]) -> Result<Bytes, String> {
+pub(super) fn encode(
+    reading: &Reading,
+    limits: &[Limit],
+    route: SpendRoute,
+) -> Result<Bytes, String> {
     if reading.revision > 0 {
-        return Err("a spend has no revision; settle a spend with add_reading".to_owned());
+        return Err("a spend has no revision; correct a spend with add_reading".to_owned());
     }
     // The service checks the rest, but would read a name with a colon as another filter.
     let mut filters = limits.iter().flat_map(|limit| &limit.filters);
@@ -191,6 +216,12 @@ pub(super) fn encode(reading: &Reading, limits: &[Limit]) -> Result<Bytes, Strin
     if let Value::Object(fields) = &mut body {
         fields.remove("revision");
         fields.insert("limits".to_owned(), serde_json::json!(limits));
+        if let SpendRoute::Reserve {
+            release_after: Some(time),
+        } = route
+        {
+            fields.insert("release_after_s".to_owned(), time.as_secs_f64().into());
+        }
     }
     Ok(body.to_string().into())
 }
@@ -221,7 +252,7 @@ fn with_cause(mut error: ClientError) -> ClientError {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, UNIX_EPOCH};
+    use std::time::UNIX_EPOCH;
 
     use serde_json::json;
 
@@ -236,7 +267,7 @@ mod tests {
     fn the_body_has_the_limits_and_no_revision() {
         let seats = Limit::distinct("m", "user", 5).filter("team", "a:b");
         let limits = [seats.from("2025-05-01").to("2025-06-01").tz("UTC")];
-        let body = encode(&reading(), &limits).expect("valid");
+        let body = encode(&reading(), &limits, SpendRoute::Spend).expect("valid");
         let expected = json!({
             "tenant": "a", "id": "1", "time": 1_747_213_200_123_u64, "values": {"m": "0.10"},
             "limits": [{
@@ -249,7 +280,8 @@ mod tests {
 
     #[test]
     fn a_revision_and_an_ambiguous_filter_are_rejected() {
-        assert!(encode(&reading().revision(1), &[Limit::sum("m", 1)]).is_err());
-        assert!(encode(&reading(), &[Limit::sum("m", 1).filter("a:b", "c")]).is_err());
+        let is_refused = |reading, limit| encode(&reading, &[limit], SpendRoute::Spend).is_err();
+        assert!(is_refused(reading().revision(1), Limit::sum("m", 1)));
+        assert!(is_refused(reading(), Limit::sum("m", 1).filter("a:b", "c")));
     }
 }

@@ -15,11 +15,11 @@ use headcount_client::{Limit, Reading};
 use headcount_model::Decimal;
 
 /// The most limits that the service takes with a spend.
-const LIMITS_MAX: usize = 4;
+const LIMITS_MAX: usize = 16;
 
 const LIMIT_HELP: &str = "\
-A limit, such as meter=tokens,max=1000,from=2025-05-01. Give 1 to 4; the reading must count in \
-each. The fields, separated by commas:
+A limit, such as meter=tokens,max=1000,from=2025-05-01. Give 1 to 16. A limit whose where names \
+another value than the reading has is skipped. The fields, separated by commas:
 
 meter=NAME        the meter (required)
 max=AMOUNT        the greatest total allowed (required)

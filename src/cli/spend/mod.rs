@@ -94,7 +94,11 @@ fn print_outcome(args: &SpendArgs, outcome: &SpendOutcome) -> bool {
     };
     let mut rows = vec![["limit", "total", "remaining", ""].map(str::to_owned)];
     for (limit, state) in args.limits.iter().zip(&outcome.limits) {
-        let mark = if state.exceeded { "exceeded" } else { "" };
+        let mark = match (state.exceeded, state.skipped) {
+            (true, _) => "exceeded",
+            (false, true) => "skipped",
+            (false, false) => "",
+        };
         rows.push([limit.as_str(), &state.total, &state.remaining, mark].map(str::to_owned));
     }
     print(&format!("{verdict}\n{}", table(1, rows)))

@@ -91,7 +91,7 @@ fn a_mistyped_spend_is_not_sent() {
         (" n=x", "the amount"),
         (" -h", "cannot be used"),
         (" --limit m=1", "needs meter and max"),
-        (&" --limit meter=m,max=1".repeat(4), "at most 4"),
+        (&" --limit meter=m,max=1".repeat(16), "at most 16"),
     ] {
         let ran = at(&fake.url, &format!("{SPEND}{more}"));
         assert_eq!(ran.status.code(), Some(2), "{more}: {}", ran.stderr);

@@ -14,6 +14,7 @@ mod meters;
 mod queue;
 mod reading_list;
 mod reads;
+mod reservation;
 mod retention;
 mod sender;
 mod session;
@@ -31,6 +32,7 @@ use std::time::{Duration, SystemTime};
 pub use meters::{MeterPages, MeterValue, ReadingLookup};
 pub use reading_list::ReadingPages;
 pub use reads::{Count, Lookup, Pages};
+pub use reservation::{Reservation, ReserveOutcome, UnnotedError};
 pub use types::{Conflict, DeliveryError, DeliveryErrorKind, Failure, Item, Options, ReadError};
 
 use crate::error::ClientError;
@@ -116,7 +118,7 @@ impl Client {
 
     /// Returns a clone whose reads end with [`ReadError::Deadline`] after this time, with their
     /// flush and all retries. In a list, that holds for each call of `next_page`. The deadline
-    /// also limits a [`spend`](Self::spend).
+    /// also limits a [`spend`](Self::spend) and a [`reserve`](Self::reserve).
     ///
     /// ```
     /// # #[tokio::main]
@@ -143,8 +145,8 @@ impl Client {
         }
     }
 
-    /// Returns a clone whose reads include only what is delivered, and leave failed items to
-    /// [`flush`](Self::flush).
+    /// Returns a clone whose reads and spends include only what is delivered, and leave failed
+    /// items to [`flush`](Self::flush).
     #[must_use]
     pub fn without_flush(&self) -> Self {
         Self {

@@ -1,7 +1,7 @@
 //! The queue of pending items, and the calls that wait for its [sender](super::sender).
 //!
-//! Invariant: at most `max_pending` items are pending. An item leaves the queue only when the
-//! service has acknowledged or refused it.
+//! Invariant: at most `max_pending` items are pending, besides settlements. An item leaves the
+//! queue only when the service has acknowledged or refused it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::delivery::{Outcome, Refusal};
 use super::leftovers::{deliver_leftovers, discard};
 use super::spool::{Shelf, Spool};
 use super::transport::Transport;
-use super::types::{Conflict, DeliveryError, DeliveryErrorKind, Entry};
+use super::types::{Conflict, DeliveryError, DeliveryErrorKind, Entry, Kind};
 use super::warnings::log;
 use crate::error::ClientError;
 
@@ -142,10 +142,20 @@ impl Queue {
         if !self.has_room(&state) {
             return Ok(Some(entry));
         }
+        self.push(state, entry);
+        Ok(None)
+    }
+
+    /// Adds a settlement, for which there is always room.
+    pub(super) fn add_at_once(self: &Arc<Self>, entry: Entry) {
+        self.push(self.state.lock(), entry);
+    }
+
+    fn push(self: &Arc<Self>, mut state: MutexGuard<'_, State>, entry: Entry) {
         state.items.push(entry);
         state.added += 1;
         state.oldest.get_or_insert_with(Instant::now);
-        if state.items.len() == options.batch_size {
+        if state.items.len() == self.transport.options.batch_size {
             self.hurry(&mut state);
         }
         let is_first = state.added == 1;
@@ -153,7 +163,6 @@ impl Queue {
         if is_first {
             self.start_leftovers();
         }
-        Ok(None)
     }
 
     /// Notes that the sender has ended with its runtime. A call that waits on another starts one.
@@ -197,6 +206,15 @@ impl Queue {
     async fn settled(self: &Arc<Self>) -> Result<(), ClientError> {
         let added = self.state.lock().added;
         self.wait_for_sender(|state| state.settled >= added).await
+    }
+
+    /// Like [`Self::settled`], but waits only if a reading of `tenant` is pending.
+    pub(super) async fn settled_for(self: &Arc<Self>, tenant: &str) -> Result<(), ClientError> {
+        let is_own = |entry: &Entry| entry.kind() == Kind::Reading && entry.tenant() == tenant;
+        if self.state.lock().entries().any(is_own) {
+            self.settled().await?;
+        }
+        Ok(())
     }
 
     /// Like [`Self::settled`], but also tries the leftovers of earlier clients.

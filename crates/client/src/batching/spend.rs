@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use reqwest::header::CONTENT_TYPE;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Client;
 use super::transport::Transport;
@@ -15,16 +15,28 @@ use crate::error::{ClientError, no_answer};
 use crate::post::may_count;
 use crate::public::{PublicClient, endpoint};
 use crate::reading::Reading;
-use crate::spend::{Decision, Limit, SpendError, SpendOutcome, decode, encode};
+use crate::spend::{Decision, Limit, SpendError, SpendOutcome, SpendRoute, decode, encode};
+
+const UNDELIVERED: &str =
+    "not sent, because the tenant's queued readings were not delivered within the deadline";
+
+/// A valid spend that is ready to be sent.
+pub(super) struct PreparedSpend {
+    pub reading: Reading,
+    body: Bytes,
+    route: SpendRoute,
+    time_left: Duration,
+}
 
 impl Client {
-    /// Stores a reading only if it fits 1 to 4 limits. A refusal is an `Ok` that is not `admitted`.
+    /// Stores a reading only if it fits up to 16 limits. A refusal is an `Ok` that is not
+    /// `admitted`.
     ///
     /// A reading without a time gets the present time, once for all attempts. Retries end after
     /// [`retry_for`](crate::Options::retry_for), and [`with_deadline`](Self::with_deadline) limits
     /// the whole call. The reading of a cancelled call may count.
     ///
-    /// A spend is never queued and does not flush, so its limits do not count queued readings.
+    /// A spend is never queued. It first waits for the delivery of its tenant's queued readings.
     ///
     /// ```
     /// # #[tokio::main]
@@ -45,19 +57,58 @@ impl Client {
     /// [`SpendError::may_count`].
     pub async fn spend(
         &self,
+        reading: Reading,
+        limits: &[Limit],
+    ) -> Result<SpendOutcome, SpendError> {
+        let prepared = self.prepare_spend(reading, limits, SpendRoute::Spend);
+        self.send_spend(prepared.await?).await
+    }
+
+    /// Checks a spend, and delivers the queued readings that its limits must count.
+    pub(super) async fn prepare_spend(
+        &self,
         mut reading: Reading,
         limits: &[Limit],
+        route: SpendRoute,
+    ) -> Result<PreparedSpend, SpendError> {
+        let begun = Instant::now();
+        let deadline = self.deadline.unwrap_or(Duration::MAX);
+        let prepare = async {
+            let checked = reading.prepare(SystemTime::now());
+            let body = checked.and_then(|()| encode(&reading, limits, route));
+            let body = body.map_err(|detail| ClientError::refused(422, detail))?;
+            if self.flushes {
+                let delivered = timeout(deadline, self.queue.settled_for(&reading.tenant)).await;
+                delivered.map_err(|_| ClientError::NoAnswer(UNDELIVERED.to_owned()))??;
+            }
+            Ok(body)
+        };
+        match prepare.await {
+            Ok(body) => Ok(PreparedSpend {
+                reading,
+                body,
+                route,
+                time_left: deadline.saturating_sub(begun.elapsed()),
+            }),
+            Err(error) => Err(SpendError {
+                error,
+                may_count: false,
+                reading: Box::new(reading),
+            }),
+        }
+    }
+
+    pub(super) async fn send_spend(
+        &self,
+        spend: PreparedSpend,
     ) -> Result<SpendOutcome, SpendError> {
         let mut attempts = Attempts {
             transport: &self.queue.transport,
+            route: spend.route,
             may_count: false,
         };
-        let deadline = self.deadline.unwrap_or(Duration::MAX);
-        let prepared = reading.prepare(SystemTime::now());
-        let decided = match prepared.and_then(|()| encode(&reading, limits)) {
-            Ok(body) => attempts.until_decided(body, deadline).await,
-            Err(detail) => Err(ClientError::refused(422, detail)),
-        };
+        let decided = attempts.until_decided(spend.body, spend.time_left).await;
+        let reading = spend.reading;
         let may_count = attempts.may_count;
         match decided {
             Ok(Decision::Admitted(admission)) => Ok(SpendOutcome {
@@ -86,6 +137,7 @@ impl Client {
 /// The attempts of one spend.
 struct Attempts<'t> {
     transport: &'t Transport,
+    route: SpendRoute,
     /// Whether any attempt may have stored the reading.
     may_count: bool,
 }
@@ -139,7 +191,7 @@ impl Attempts<'_> {
     ) -> Result<Decision, ClientError> {
         let session = &self.transport.session;
         let held = session.lock().held();
-        let request = held.add_to(node.http.post(endpoint(&node.base, "spend")?));
+        let request = held.add_to(node.http.post(endpoint(&node.base, self.route.path())?));
         let request = request.header(CONTENT_TYPE, "application/json").body(body);
         let answer = node.send(request.timeout(timeout)).await.map_err(|error| {
             self.may_count |= !error.is_connect();
