@@ -168,8 +168,8 @@ export class Reservations implements Work {
     if (!this.#open.delete(entry)) return;
     if (this.#open.size === 0) this.#ending.release(this);
     if (!entry.mayCount) return;
-    // If the estimate was never stored, zeros with dimensions would bill an active user.
-    const dimensions = tally.isZero ? {} : reading.dimensions;
+    // These zeros lose to a settlement of another attempt, and are no reading by themselves.
+    const dimensions = tally.isZero ? { headcount_reserved: "false" } : reading.dimensions;
     this.sender.queueSettlement({ ...reading, values: tally.values, dimensions });
   }
 }

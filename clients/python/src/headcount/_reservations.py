@@ -26,6 +26,8 @@ from ._types import Amount, Dimension, Limit, LimitExceeded, SpendError, SpendRe
 
 # The service shows an open estimate with these dimensions. A settlement with them could pass for an estimate.
 ESTIMATE_DIMENSIONS = ("headcount_reserved", "headcount_release_at")
+# Zeros with these dimensions lose to a settlement of another attempt, and are no reading by themselves.
+RELEASE = (("headcount_reserved", "false"),)
 ID_USED = "urn:headcount:problem:id-used"
 RELEASE_AFTER_MAX_S = 365 * 86400
 # The application's context may round. This one keeps far more digits than the service, and its results fit a reading.
@@ -120,8 +122,8 @@ class Reservation:
                 kept = self._unnoted() if is_normal and self._noted else {}
                 totals = {**dict.fromkeys(self._estimate, Decimal(0)), **self._noted, **kept}
                 values = tuple((meter, str(total or 0)) for meter, total in totals.items())
-                # If the estimate was never stored, zeros with dimensions would bill an active user.
-                dimensions = self._dimensions if any(it.copy_abs() > ZERO_MAX for it in totals.values()) else ()
+                is_used = any(it.copy_abs() > ZERO_MAX for it in totals.values())
+                dimensions = self._dimensions if is_used else RELEASE
                 self._settled = reading_row(self._tenant, self._id, Amounts(self._time, values, dimensions, 0))
             return self._settled
 
