@@ -65,6 +65,8 @@ class Workload:
     # Limits the number of users instead of the tokens.
     is_seats: bool = False
     is_settled: bool = False
+    # Stores estimates, which a reading without a revision settles.
+    is_reserved: bool = False
 
 
 WORKLOADS = {
@@ -76,6 +78,9 @@ WORKLOADS = {
     "seats": Workload(is_seats=True),
     "settled": Workload(is_settled=True),
     "settled_tenants": Workload(tenants=TENANTS, is_settled=True),
+    "reserved": Workload(is_settled=True, is_reserved=True),
+    # Every estimate stays open.
+    "open": Workload(is_reserved=True),
 }
 
 
@@ -98,12 +103,14 @@ class Ledger:
     def __init__(self, events: Events) -> None:
         _, tenant, _, tokens, _, model, _, user = columns(events)
         self.rows = np.column_stack([tenant, user, model, tokens])
+        # The tokens of open estimates, which count only in limits.
+        self.held = 0
 
     def add(self, spends: list[Spend]) -> None:
         self.rows = np.vstack([self.rows, spends])
 
     def tokens(self) -> int:
-        return int(self.rows[:, -1].sum())
+        return int(self.rows[:, -1].sum()) - self.held
 
     def limit_total(self, workload: Workload, spend: Spend) -> int:
         tenant, user, model, tokens = self.rows.T
@@ -138,7 +145,8 @@ def limits(workload: Workload, spend: Spend, maximum: int) -> bytes:
 
 def requests(service: Headcount, workload: Workload, seconds: int, acknowledged: Acknowledged) -> Iterator[bytes]:
     """The requests of one connection. The caller takes the next request when the previous one is answered."""
-    estimate, settlement = VALUES % ESTIMATED_TOKENS, VALUES % SETTLED_TOKENS + b'"revision":2}'
+    route, revision = (b"/reserve", 0) if workload.is_reserved else (b"/spend", 2)
+    estimate, settlement = VALUES % ESTIMATED_TOKENS, VALUES % SETTLED_TOKENS + b'"revision":%d}' % revision
     tokens = SETTLED_TOKENS if workload.is_settled else ESTIMATED_TOKENS
     authorization = service.headers["Authorization"].encode()
     began = time.perf_counter()
@@ -148,7 +156,7 @@ def requests(service: Headcount, workload: Workload, seconds: int, acknowledged:
         spend = Spend(bits % workload.tenants, (bits >> 64) % USERS, kind % MODELS, tokens)
         reading = READING % (bits, spend.tenant, NOW + sent - began, spend.model, kind % REGIONS, spend.user)
         body = reading + estimate + limits(workload, spend, LIMIT_MAX)
-        yield POST % (b"/spend", authorization, len(body), body)
+        yield POST % (route, authorization, len(body), body)
         acknowledged.latencies_us.append(int(1e6 * (time.perf_counter() - sent)))
         acknowledged.spends.append(spend)
         if workload.is_settled:
@@ -238,6 +246,8 @@ def measure_headcount(service: Headcount, ledger: Ledger, workload: Workload, se
     measured = drive(service, workload, seconds)
     took, cpu, count = time.perf_counter() - began, time.process_time() - cpu_began, len(measured.spends)
     ledger.add(warm_up.spends + measured.spends)
+    if workload.is_reserved and not workload.is_settled:
+        ledger.held += ESTIMATED_TOKENS * len(warm_up.spends + measured.spends)
     for spend in random.choices(measured.spends, k=CHECKED_SPENDS):
         check_limit(service, ledger, workload, spend)
     expect("the stored tokens", stored_tokens(service), ledger.tokens())
@@ -357,7 +367,7 @@ def main() -> None:
     parser.add_argument("--program", default="headcount")
     parser.add_argument("--replicated", action="store_true", help="a cluster, or PostgreSQL with a synchronous standby")
     parser.add_argument("--secrets", type=Path, help="a directory with cluster-secret, and amqp-url of an empty broker")
-    compared = [name for name, workload in WORKLOADS.items() if not workload.is_settled]
+    compared = [name for name, workload in WORKLOADS.items() if not (workload.is_settled or workload.is_reserved)]
     parser.add_argument("--workloads", nargs="*", choices=WORKLOADS, default=compared)
     parser.add_argument("--readings", type=int, default=500_000, help="that are stored before the first spend")
     parser.add_argument("--seconds", type=int, default=3, help="of each workload")

@@ -15,6 +15,7 @@ use crate::partitions::{BUSY, moves, placement};
 use crate::wait;
 use headcount_replication::Token;
 use headcount_testkit::certificate::Certificate;
+use headcount_testkit::reservers::Reservers;
 
 const LOCK_QUEUE: &str = "headcount.spend-lock";
 const SPENDS_PER_S: u32 = 100;
@@ -161,6 +162,22 @@ async fn a_killed_holder_is_replaced_and_status_names_the_successor() {
     spenders.finish(&mut cluster).await;
     let url = cluster.coordinator(1 - killed).process.url();
     status(&mut cluster, &["decides spends:", &url], true);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_successor_of_a_killed_holder_releases_its_estimates() {
+    let setup = Setup::new().counters(&["c1", "c2"]).partitions(2, 2);
+    let mut cluster = Cluster::start(setup.coordinators(2)).await;
+    let coordinators = cluster.coordinators();
+    let reservers = Reservers::start(move |client| {
+        let [own, other] = [client, client + 1].map(|at| coordinators[at % 2].url());
+        own.or(other)
+    });
+    reservers.reach_limits().await;
+    let killed = holder(&mut cluster).await;
+    cluster.coordinator(killed).process.kill();
+    reservers.reach_limits().await;
+    reservers.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

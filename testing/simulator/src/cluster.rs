@@ -364,6 +364,9 @@ impl SimCluster {
         // The lock's idle task could change the order of polls in a recorded seed.
         let spend_lock = self.has_spends.then(|| node.spend_lock());
         let app = self.app(&node, coordinator, spend_lock.clone());
+        if self.has_spends {
+            supervisor.spawn(Task::Maintenance, app.keep_sweeping());
+        }
         *running = Some(RunningCoordinator {
             coordinator: node.coordinator.clone(),
             close_spends: app.close_spends().boxed().shared(),

@@ -31,6 +31,8 @@ pub mod private;
 pub mod process;
 pub mod readme;
 pub mod reaper;
+#[cfg(feature = "client")]
+pub mod reservers;
 pub mod skipped;
 pub mod small_disk;
 #[cfg(feature = "client")]

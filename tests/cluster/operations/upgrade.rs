@@ -8,8 +8,9 @@ use std::path::PathBuf;
 
 use headcount_testkit::checker::spends::SPENDING;
 use headcount_testkit::checker::{METERED, ORIGIN_S};
+use headcount_testkit::reservers::{RESERVING, Reservers};
 use headcount_testkit::skipped;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cluster::spenders::Spenders;
 use crate::cluster::{Cluster, Setup};
@@ -92,9 +93,25 @@ async fn upgrade_under_load(setup: Setup, holder: Holder) {
         Holder::First => [holding, 1 - holding],
         Holder::Last => [1 - holding, holding],
     };
-    for number in order {
-        upgrade(&mut cluster, &mut clients, &format!("coordinator-{number}")).await;
-    }
+    upgrade(
+        &mut cluster,
+        &mut clients,
+        &format!("coordinator-{}", order[0]),
+    )
+    .await;
+    // The other coordinator would sum up the estimate, and could decide it as a reading.
+    let early = reserve(&mut cluster, order[0]).await;
+    early.assert_problem(503, "older-counter");
+    upgrade(
+        &mut cluster,
+        &mut clients,
+        &format!("coordinator-{}", order[1]),
+    )
+    .await;
+    let coordinators = cluster.coordinators();
+    let reservers = Reservers::start(move |client| coordinators[client % 2].url());
+    reservers.reach_limits().await;
+    reservers.finish().await;
 
     clients.spenders.finish(&mut cluster).await;
     let ledger = clients.load.settle(&cluster).await;
@@ -102,7 +119,7 @@ async fn upgrade_under_load(setup: Setup, holder: Holder) {
     assert_eq!(ending::differences(&mut cluster, &ledger).await, []);
     assert_each_counter_has_the_readings(&mut cluster).await;
     let items = || ledger.tenants().map(|(_, attempted)| attempted);
-    let tenants = items().count() + [METERED].len() + SPENDING.len();
+    let tenants = items().count() + [METERED, RESERVING].len() + SPENDING.len();
     cluster.stop_and_verify(tenants, items().sum());
 }
 
@@ -110,6 +127,14 @@ async fn upgrade(cluster: &mut Cluster, clients: &mut Clients, name: &str) {
     cluster.upgrade(name).expect("an earlier release");
     cluster.wait_until_complete().await;
     clients.go_on().await;
+}
+
+async fn reserve(cluster: &mut Cluster, coordinator: usize) -> ApiResponse {
+    let url = cluster.coordinator(coordinator).process.url() + "/reserve";
+    let body = json!({
+        "tenant": "early", "id": 1, "time": ORIGIN_S, "values": {"tokens": 1}, "limits": [],
+    });
+    ApiResponse::of(cluster.http.post(url).json(&body)).await
 }
 
 /// How many stores a counter has copied from its peers since its start.
@@ -138,7 +163,7 @@ async fn assert_each_counter_has_the_readings(cluster: &mut Cluster) {
 /// The exact list of each tenant with readings.
 async fn readings(cluster: &mut Cluster, consistency: &str) -> Vec<Value> {
     let mut lists = Vec::new();
-    for tenant in SPENDING.into_iter().chain([METERED]) {
+    for tenant in SPENDING.into_iter().chain([METERED, RESERVING]) {
         let query = format!("from={ORIGIN_S}&limit=10000&consistency={consistency}");
         let path = format!("/items/{tenant}/readings?{query}");
         let list = wait::until("an exact list", async || {

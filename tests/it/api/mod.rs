@@ -16,6 +16,7 @@ pub(crate) mod meters;
 pub(crate) mod rankings;
 pub(crate) mod reading_list;
 pub(crate) mod reads;
+mod reservations;
 pub(crate) mod shippers;
 mod spends;
 pub(crate) mod taking_back;

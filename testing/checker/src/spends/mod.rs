@@ -4,6 +4,7 @@
 //! [`Exception`] suspends only the rules that its cause can break.
 
 mod ledger;
+mod reservations;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +16,7 @@ use serde_json::Value;
 use thiserror::Error;
 
 pub use ledger::{QUOTA_MAX, SPENDING, SpendEvent, SpendFigures, SpendLedger};
+pub use reservations::Reservations;
 
 /// The answer to one attempt of a spend, with the limit's total just after the decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -97,7 +97,7 @@ async fn send(cluster: &SimCluster, coordinator: usize, spend: Spend, limit: Dur
     excuse_clones();
     let attempt = cluster.quotas.lock().attempt(spend);
     let body = stream::once(ready(Ok(Bytes::from(spend.body().to_string()))));
-    let answer = timeout(limit, node.run(node.routes.post("/spend", body))).await;
+    let answer = timeout(limit, node.run(node.routes.post(spend.route(), body))).await;
     excuse_clones();
     let request = format!("spender at {coordinator}: {spend}");
     let Some((status, body)) = answer.ok().filter(|_| !node.life.is_over()) else {

@@ -38,6 +38,11 @@ impl Spend {
         format!("spend-{}", self.number)
     }
 
+    /// Some spends are reservations. No run lasts until their release, so they count like spends.
+    pub(super) fn route(self) -> &'static str {
+        ["/spend", "/spend", "/reserve"][self.number % 3]
+    }
+
     pub(super) fn body(self) -> Value {
         json!({
             "tenant": SPENDING[self.tenant],
