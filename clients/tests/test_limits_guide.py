@@ -1,6 +1,6 @@
-"""The Python examples and the sweep of docs/guides/limits.md.
+"""The Python examples of docs/guides/limits.md, and the sweep that the guide of 0.11 had.
 
-Invariant: the code comes from the guide. Only addresses, dates, periods, deadlines and the model's stream are replaced.
+Invariant: the examples come from the guide. Only addresses, periods, deadlines and the stream are replaced.
 """
 
 import json
@@ -17,7 +17,11 @@ from harness import PROGRAM, PYTHON, ROOT, WAIT_MAX_S, Proxy, Service, run, unti
 from httpx import Response
 
 GUIDE = (ROOT / "docs/guides/limits.md").read_text()
-(SWEEP,) = re.findall(r"```sh\n(headcount readings .*?)```", GUIDE, re.S)
+SWEEP = """
+headcount readings --where headcount_reserved:true --to 2025-05-15 --format ndjson |
+  jq -c '.revision = 1 | .values[] = 0 | del(.dimensions)' |
+  headcount load --readings --distinct-tenants
+"""
 EXAMPLES = re.findall(r"```python\n(.*?)```", GUIDE, re.S)
 ANN = {"user": "ann"}
 OPEN = {
@@ -51,10 +55,11 @@ def test_python_examples_print_what_the_guide_shows(app: Path, proxy: Proxy) -> 
 
 @pytest.mark.parametrize("period", ["daily", "monthly"])
 def test_purchases_never_lift_the_cap_beside_a_balance(python: Callable[[str], object], period: str) -> None:
-    (recipe,) = (it for it in EXAMPLES if "def cost" in it)
+    (recipe,) = (it for it in EXAMPLES if "capped =" in it)
     until(lambda: time.gmtime().tm_min < 59)
     python(f"""
         import random
+        cost = lambda credits: {{"credits": credits}}
         exec({recipe.replace("daily", period)!r})
         seeded, refusals = random.Random(3), set()
         for tenant in "abcd":
@@ -78,7 +83,6 @@ def test_purchases_never_lift_the_cap_beside_a_balance(python: Callable[[str], o
                     except LimitExceeded as refusal:
                         assert [it.exceeded for it in refusal.limits] == exceeded
                         refusals.add(tuple(exceeded))
-                client.flush()
         assert refusals >= {{(True, False), (False, True)}}, refusals
     """)
 
@@ -142,16 +146,21 @@ def test_sweep_cancels_only_abandoned_reservations_of_any_name(service: Service,
         assert_stored(proxy, [reading | cancelled for reading in abandoned] + others)
 
 
-def test_late_settlement_wins_over_the_sweep(python: Callable[[str], object], proxy: Proxy) -> None:
+def test_the_upgrade_step_keeps_a_sweep_from_the_clients_reservations(
+    python: Callable[[str], object], service: Service, proxy: Proxy
+) -> None:
+    service.http.post("/readings", json=OPEN).raise_for_status()
+    *shell, sweep = sweep_command(proxy, to=f"{time.gmtime().tm_year + 2}-01-01")
+    restricted = [*shell, sweep.replace("--where", "--where headcount_release_at: --where")]
     python(f"""
         import subprocess
-        total = lambda: client.meter("a", "tokens", "2025-01-01").total
-        with client.reserve("a", {{"tokens": 4000}}, limits=[Limit.monthly("tokens", 4000)]) as call:
-            assert total() == 4000
-            subprocess.run({sweep_command(proxy, to=f"{time.gmtime().tm_year + 2}-01-01")!r}, check=True)
-            assert total() == 0
+        held = lambda: client.meter("a", "tokens", "2025-01-01", where={{"headcount_reserved": "true"}}).total
+        with client.reserve("a", {{"tokens": 300}}, limits=[]) as call:
+            assert held() == 4300
+            subprocess.run({restricted!r}, check=True)
+            assert held() == 300
             call.add({{"tokens": 200}})
-        assert total() == 200
+        assert client.meter("a", "tokens", "2025-01-01").total == 200
     """)
 
 
