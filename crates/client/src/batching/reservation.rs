@@ -20,6 +20,7 @@ use crate::spend::{Limit, LimitState, SpendError, SpendRoute};
 /// The decision about a reservation.
 #[derive(Debug)]
 #[must_use = "a refusal is no error"]
+#[expect(clippy::large_enum_variant, reason = "callers match it at once")]
 pub enum ReserveOutcome {
     /// The estimate holds quota. Serve the call, and settle.
     Admitted(Reservation),

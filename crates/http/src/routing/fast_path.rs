@@ -41,6 +41,13 @@ pub(crate) struct FastPath {
     counts: Series,
 }
 
+/// What answers a route of the fast path.
+enum FastHandler {
+    Post(PostKind),
+    Spend(SpendKind),
+    Count,
+}
+
 /// The outcome of a plain request.
 pub(crate) enum Answer {
     /// The JSON of a response with status 200 and only the usual headers.
@@ -71,6 +78,17 @@ impl FastPath {
             reservations: series(RESERVE_ROUTE, "POST"),
             counts: series(counts::COUNT_ROUTE, "GET"),
         })
+    }
+
+    fn route(&self, fast: Fast) -> (&Series, FastHandler) {
+        match fast {
+            Fast::Items => (&self.items, FastHandler::Post(PostKind::Items)),
+            Fast::Events => (&self.events, FastHandler::Post(PostKind::Events)),
+            Fast::Readings => (&self.readings, FastHandler::Post(PostKind::Readings)),
+            Fast::Spend => (&self.spends, FastHandler::Spend(SpendKind::Final)),
+            Fast::Reserve => (&self.reservations, FastHandler::Spend(SpendKind::Estimate)),
+            Fast::Count => (&self.counts, FastHandler::Count),
+        }
     }
 
     /// Whether a request needs nothing that only the router does.
@@ -116,14 +134,7 @@ impl PlainHandler for FastPath {
             return Answer::Declined;
         };
         let _answering = caller.answering();
-        let (series, kind) = match fast {
-            Fast::Items => (&self.items, Some(PostKind::Items)),
-            Fast::Events => (&self.events, Some(PostKind::Events)),
-            Fast::Readings => (&self.readings, Some(PostKind::Readings)),
-            Fast::Spend => (&self.spends, None),
-            Fast::Reserve => (&self.reservations, None),
-            Fast::Count => (&self.counts, None),
-        };
+        let (series, handler) = self.route(fast);
         let info = |audited| RequestInfo {
             id: given_id(&heads),
             method: method.clone(),
@@ -142,26 +153,26 @@ impl PlainHandler for FastPath {
             request.target.clone()
         });
         let (app, grant, query, started) = (&self.app, &grant, request.query(), Instant::now());
-        let answer = if let Some(kind) = kind {
-            let mut post = Post::new(app, grant, kind);
-            let answer = post.answer_buffered(query, headers, body).await;
-            answer.map_err(IntoResponse::into_response)
-        } else if matches!(fast, Fast::Spend | Fast::Reserve) {
-            let kind = match fast {
-                Fast::Reserve => SpendKind::Estimate,
-                _ => SpendKind::Final,
-            };
-            let spend = SpendRequest {
-                app,
-                grant,
-                caller,
-                kind,
-            };
-            let answer = spend.answer_buffered(query, headers, body).await;
-            answer.map_err(IntoResponse::into_response)
-        } else {
-            let answer = self.count(caller, grant, tenant, query).await;
-            answer.map_err(IntoResponse::into_response)
+        let answer = match handler {
+            FastHandler::Post(kind) => {
+                let mut post = Post::new(app, grant, kind);
+                let answer = post.answer_buffered(query, headers, body).await;
+                answer.map_err(IntoResponse::into_response)
+            }
+            FastHandler::Spend(kind) => {
+                let spend = SpendRequest {
+                    app,
+                    grant,
+                    caller,
+                    kind,
+                };
+                let answer = spend.answer_buffered(query, headers, body).await;
+                answer.map_err(IntoResponse::into_response)
+            }
+            FastHandler::Count => {
+                let answer = self.count(caller, grant, tenant, query).await;
+                answer.map_err(IntoResponse::into_response)
+            }
         };
         let response = match answer {
             Ok(json) if audited.is_none() && !caller.ends() => {

@@ -144,7 +144,7 @@ async fn a_response_does_not_tell_which_path_its_request_took() {
         ("", &long),
     ];
     let mut requests = Vec::from(REQUESTS.map(|(method, path)| without_body(method, path)));
-    for route in ["/items", "/events", "/readings", "/spend"] {
+    for route in ["/items", "/events", "/readings", "/spend", "/reserve"] {
         for query in ["", "?partial=true", "?x=1", "?partial=%"] {
             let path = format!("{route}{query}");
             requests.extend(posts.map(|(header, body)| post(&path, header, body)));
