@@ -73,7 +73,7 @@ FAULTS='faults::killing_each_process faults::a_counter_alone faults::stalled_and
     full_disk::a_counter_with_a_full_disk lagging::a_listing operator::a_counter_that_cannot_read
     events::events_and_readings_survive events::an_upgraded_cluster missed_moves::the_unread_queue
     procedures::a_cluster_is_backed_up forgery::forged_and_recorded the_curls_of_the_readme
-    spends::two_coordinators spends::a_killed_holder expiry::an_absent'
+    spends::two_coordinators spends::a_killed_holder spends::the_successor expiry::an_absent'
 
 # The clients in application servers and task queues, behind names with several addresses, and under cancellation.
 HOSTS='clients/tests/test_hosts.py clients/tests/test_addresses.py clients/tests/test_cancellation.py

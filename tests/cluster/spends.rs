@@ -2,6 +2,8 @@
 //!
 //! Invariant: whichever coordinator answers, the stored spends never exceed a limit together.
 
+use std::sync::{Arc, OnceLock};
+
 use reqwest::header::{AUTHORIZATION, HeaderMap};
 use serde_json::{Value, json};
 
@@ -169,13 +171,14 @@ async fn the_successor_of_a_killed_holder_releases_its_estimates() {
     let setup = Setup::new().counters(&["c1", "c2"]).partitions(2, 2);
     let mut cluster = Cluster::start(setup.coordinators(2)).await;
     let coordinators = cluster.coordinators();
-    let reservers = Reservers::start(move |client| {
-        let [own, other] = [client, client + 1].map(|at| coordinators[at % 2].url());
-        own.or(other)
-    });
+    let survivor = Arc::new(OnceLock::new());
+    let only = Arc::clone(&survivor);
+    let reservers =
+        Reservers::start(move |client| coordinators[*only.get().unwrap_or(&(client % 2))].url());
     reservers.reach_limits().await;
     let killed = holder(&mut cluster).await;
     cluster.coordinator(killed).process.kill();
+    survivor.get_or_init(|| 1 - killed);
     reservers.reach_limits().await;
     reservers.finish().await;
 }

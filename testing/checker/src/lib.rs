@@ -58,7 +58,7 @@ const TOKENS_MAX: usize = 64;
 
 /// Whether a load gives this tenant only readings, so that pages list the tenant with 0 items.
 pub fn has_only_readings(tenant: &str) -> bool {
-    tenant == METERED || spends::SPENDING.contains(&tenant)
+    [METERED, spends::RESERVING].contains(&tenant) || spends::SPENDING.contains(&tenant)
 }
 
 /// An item.

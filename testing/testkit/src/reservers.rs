@@ -14,14 +14,12 @@ use serde_json::{Value, json};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
-use crate::checker::spends::{Outcome, Reservations};
+use crate::checker::spends::{Outcome, RESERVING, Reservations};
 use crate::checker::{Dice, ORIGIN_S};
 use crate::node::{ApiResponse, TEST_TIMEOUT, client_builder};
 use crate::wait;
 use headcount_runtime::clock::now_ms;
 
-/// The tenant of the load.
-pub const RESERVING: &str = "with-reservations";
 const CLIENTS: usize = 4;
 const QUOTA_MAX: u64 = 60;
 const ESTIMATE_MAX: u64 = 20;

@@ -6,9 +6,9 @@
 
 use std::path::PathBuf;
 
-use headcount_testkit::checker::spends::SPENDING;
+use headcount_testkit::checker::spends::{RESERVING, SPENDING};
 use headcount_testkit::checker::{METERED, ORIGIN_S};
-use headcount_testkit::reservers::{RESERVING, Reservers};
+use headcount_testkit::reservers::Reservers;
 use headcount_testkit::skipped;
 use serde_json::{Value, json};
 

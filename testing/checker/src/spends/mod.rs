@@ -16,7 +16,7 @@ use serde_json::Value;
 use thiserror::Error;
 
 pub use ledger::{QUOTA_MAX, SPENDING, SpendEvent, SpendFigures, SpendLedger};
-pub use reservations::Reservations;
+pub use reservations::{RESERVING, Reservations};
 
 /// The answer to one attempt of a spend, with the limit's total just after the decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,6 +9,9 @@ use std::ops::RangeInclusive;
 
 use super::{Outcome, SpendViolation};
 
+/// The tenant of a load of reservations. It has no items.
+pub const RESERVING: &str = "with-reservations";
+
 /// Stands for an event that has not happened, or may still happen.
 const NEVER: u64 = u64::MAX;
 
