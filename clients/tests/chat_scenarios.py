@@ -20,7 +20,7 @@ import httpx
 import pytest
 from harness import WAIT_MAX_S, Proxy, Service, until
 from test_hosts import running
-from test_reserve_python import OPEN, ZEROS, settled, stored
+from test_reserve_python import OPEN, settled, stored
 
 # The servers take four characters for a token, so a prompt has 100 tokens.
 PROMPT_CHARS = 400
@@ -163,7 +163,7 @@ class Scenarios(ABC):
         service.start()
         chat.stop()
         assert stored(service, "before") == [settled(200)]
-        assert stored(service, "during") == [settled(200) if fail_open else ZEROS]
+        assert stored(service, "during") == ([settled(200)] if fail_open else [])
 
     def test_a_stream_belongs_to_its_first_month(self, start: Start, service: Service, tmp_path: Path) -> None:
         (tmp_path / "clock").write_text("2025-05-31T21:59:59.999999+00:00")

@@ -44,6 +44,18 @@ def test_a_used_id_is_neither_served_nor_cancelled(
     assert stored(service, "a") == [(0, {"n": "9"}, {})]
 
 
+def test_a_cancellation_beats_its_late_estimate_but_not_a_settlement(
+    client: Driver, service: Service, proxy: Proxy
+) -> None:
+    client.open(proxy, retry_for=0)
+    proxy.faults = [UNAVAILABLE]
+    assert [reserve(client, id="call"), client("flush")] == ["SpendError", None]
+    late = service.http.post("/reserve", content=proxy.seen[0].body, headers={"Content-Type": "application/json"})
+    assert (late.status_code, listed(service)) == (409, [])
+    service.http.post("/readings", json={"tenant": "a", "id": "call", "values": {"n": 9}}).raise_for_status()
+    assert stored(service, "a") == [(0, {"n": "9"}, {})]
+
+
 def test_an_estimate_is_released_after_an_hour_by_default(client: Driver, service: Service) -> None:
     assert reserve(client) == "served"
     [estimate] = listed(service)

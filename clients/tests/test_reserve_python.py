@@ -17,8 +17,6 @@ from harness import WAIT_MAX_S, Proxy, Service, answer, problem
 
 ANN = {"user": "ann"}
 OPEN = (0, {"tokens": "4000"}, {**ANN, "headcount_reserved": "true"})
-# What a cancellation leaves if its estimate was never stored.
-ZEROS = (0, {"tokens": "0"}, {})
 UNAVAILABLE = problem(503, "unavailable")
 
 
@@ -188,7 +186,7 @@ def test_spends_without_a_decision(user: User, proxy: Proxy) -> None:
 
     user.open(retry_for=3600)
     proxy.faults = [problem(429, "rate-limited")] + [answer(503, headers={"Retry-After": "10"})]
-    assert (user.serve("mixed", fail_open=True, deadline=9), user.billed("mixed")) == ("SpendError", [ZEROS])
+    assert (user.serve("mixed", fail_open=True, deadline=9), user.billed("mixed")) == ("SpendError", [])
     limited = {"type": "urn:headcount:problem:rate-limited"}
     proxy.faults = [answer(429, json=limited, headers={"Retry-After": "10"})] * 2
     assert [user.serve("limited", fail_open=True, deadline=5) for _ in range(2)] == ["SpendError"] * 2
@@ -238,7 +236,7 @@ def test_only_a_followed_410_fails_open(user: User, service: Service, proxy: Pro
     outage = answer(503, headers={"Retry-After": "10"})
     for tenant, limits, faults, outcome, bill in [
         ("followed", [balance], [passing, outage], "served", [settled(200)]),
-        ("limited", [balance], [problem(429, "limited"), passing, outage], "SpendError", [ZEROS]),
+        ("limited", [balance], [problem(429, "limited"), passing, outage], "SpendError", []),
         ("final", [balance, lifetime], [], "SpendError", []),
     ]:
         proxy.faults = faults

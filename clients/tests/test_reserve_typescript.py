@@ -21,8 +21,6 @@ import assert from "node:assert/strict";
 import { Client, HeadcountError, SpendError, balance, daily, monthly } from "headcount";
 const [url, spool] = process.argv.slice(1), same = assert.deepEqual;
 const ANN = { user: "ann" }, ESTIMATE = { tokens: 4000, calls: 1 };
-// What a cancellation leaves if its estimate was never stored.
-const ZEROS = [0, { tokens: "0", calls: "0" }, {}];
 const settled = (tokens) => [0, { tokens: String(tokens), calls: "0" }, ANN];
 
 // Each spend meets the next rule, and the last rule stays.
@@ -195,9 +193,9 @@ def test_typescript_cancels_doubts_and_fails_open_only_in_an_outage(script: Scri
         onSpends(lost, pass);
         same([await serve("a"), await billed("a")], ["served", [settled(200)]]);
         onSpends(problem(503), pass);
-        same([await serve("b", { max: 1 }), await billed("b")], ["LimitExceeded", [ZEROS]]);
+        same([await serve("b", { max: 1 }), await billed("b")], ["LimitExceeded", []]);
         onSpends(problem(503, { "Retry-After": "6" }));
-        same([await serve("c", { deadlineMs: undefined }), await billed("c")], ["SpendError", [ZEROS]]);
+        same([await serve("c", { deadlineMs: undefined }), await billed("c")], ["SpendError", []]);
         same([error.mayCount, error.cause.name, /5000 ms/.test(error.message)], [false, "DeadlineError", true]);
 
         start();
@@ -210,7 +208,7 @@ def test_typescript_cancels_doubts_and_fails_open_only_in_an_outage(script: Scri
         onSpends(pass);
         same([await serve("f", { failOpen, limits: [daily("tokns", 1)] }), await billed("f")], ["SpendError", []]);
         onSpends(() => new Response("a proxy", { status: 403 }));
-        same([await serve("h", { failOpen }), await billed("h")], ["SpendError", [ZEROS]]);
+        same([await serve("h", { failOpen }), await billed("h")], ["SpendError", []]);
         // The second call makes no attempt during the pause.
         onSpends(problem(429, { "Retry-After": "10" }));
         for (let n = 0; n < 2; n++) same(await serve("i", { failOpen }), "SpendError");
@@ -259,7 +257,7 @@ def test_typescript_fails_open_only_after_a_followed_410(script: Script, service
         onSpends(pass, outage);
         same([await serve("a", { limits, failOpen }), await billed("a")], ["served", [settled(200)]]);
         onSpends(problem(429), pass, outage);
-        same([await serve("b", { limits, failOpen }), await billed("b")], ["SpendError", [ZEROS]]);
+        same([await serve("b", { limits, failOpen }), await billed("b")], ["SpendError", []]);
         onSpends(pass);
         limits.push({ meter: "tokens", max: 5000 });
         same([await serve("c", { limits, failOpen }), await billed("c")], ["SpendError", []]);
