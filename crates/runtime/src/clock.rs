@@ -1,8 +1,8 @@
 //! Wall-clock timestamps for people and other machines, and timeouts that usually need no timer.
 //!
-//! Invariant: no answer and no acknowledgement depends on the wall clock. It only decides which of
-//! two processes ends that must not run at the same time. Timeouts use the runtime's monotonic
-//! clock.
+//! Invariant: no count, bill or acknowledgement depends on the wall clock. It only decides when an
+//! estimate is released, and which of two processes ends that must not run at the same time.
+//! Timeouts use the runtime's monotonic clock.
 
 use std::pin::pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -33,7 +33,12 @@ thread_local! {
     static BEGUN: Cell<Option<(Instant, u64)>> = const { Cell::new(None) };
 }
 
-/// The wall clock of the run on this thread. With an odd seed it jumps forward and back.
+/// Whether the wall clock of the run on this thread jumps forward and back.
+pub(crate) fn clock_jumps() -> bool {
+    BEGUN.get().is_some_and(|(_, seed)| seed % 2 == 1)
+}
+
+/// The wall clock of the run on this thread.
 fn wall_clock() -> Duration {
     let Some((begun, seed)) = BEGUN.get() else {
         return WALL_CLOCK;
@@ -41,7 +46,7 @@ fn wall_clock() -> Duration {
     let elapsed = begun.elapsed();
     let jumps = elapsed.as_secs() / JUMP_INTERVAL_S;
     let drawn = Dice::seeded(seed ^ jumps << 40).below(AHEAD_S.len() as u64);
-    WALL_CLOCK + elapsed + Duration::from_secs(AHEAD_S[drawn as usize] * (seed % 2))
+    WALL_CLOCK + elapsed + Duration::from_secs(AHEAD_S[drawn as usize] * u64::from(clock_jumps()))
 }
 
 /// Formats the virtual time of this thread's run for the trace.

@@ -38,9 +38,14 @@ impl Spend {
         format!("spend-{}", self.number)
     }
 
-    /// Some spends are reservations. No run lasts until their release, so they count like spends.
+    /// Some spends are reservations. Only a jump of the clock could bring their release into a run,
+    /// so they count like spends.
     pub(super) fn route(self) -> &'static str {
-        ["/spend", "/spend", "/reserve"][self.number % 3]
+        if self.number % 3 == 2 && !crate::world::clock_jumps() {
+            "/reserve"
+        } else {
+            "/spend"
+        }
     }
 
     pub(super) fn body(self) -> Value {
