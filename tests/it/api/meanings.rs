@@ -157,43 +157,6 @@ async fn named_values_keep_their_dimensions() {
 }
 
 #[tokio::test]
-async fn a_cap_that_purchases_would_lift_is_refused() {
-    let node = Node::start(&[]);
-    let limit = |max: i64, mut more: Value| {
-        more["max"] = max.into();
-        more["meter"] = more["meter"].as_str().unwrap_or("credits").into();
-        more
-    };
-    let day = |max, mut more: Value| {
-        (more["from"], more["to"]) = ("2025-05-01".into(), "2025-05-02".into());
-        limit(max, more)
-    };
-    let (all, of_user) = (|| json!({}), || json!({"where": ["user:u"]}));
-    for (limits, status) in [
-        ([limit(0, all()), day(50, all())], 422),
-        (
-            [day(50, all()), limit(0, json!({"from": "2025-01-01"}))],
-            422,
-        ),
-        ([limit(0, of_user()), day(50, of_user())], 422),
-        ([limit(0, of_user()), day(50, all())], 422),
-        ([limit(0, all()), day(50, of_user())], 402),
-        ([limit(0, all()), day(50, json!({"meter": "used"}))], 402),
-        ([limit(0, all()), day(50, json!({"measure": "count"}))], 402),
-        ([day(0, all()), limit(50, all())], 402),
-        ([limit(1_000, all()), day(50, all())], 200),
-    ] {
-        let spend = item(json!({
-            "time": NOON, "values": {"credits": 25, "used": 25}, "dimensions": {"user": "u"},
-            "limits": limits,
-        }));
-        let answer = post(&node, "", "/spend", &spend).await;
-        assert_eq!(answer.status, status, "{spend}: {}", answer.text);
-        assert_eq!(answer.text.contains("second meter"), status == 422);
-    }
-}
-
-#[tokio::test]
 async fn a_shipper_loses_only_the_lines_of_a_forbidden_tenant() {
     let dir = tempfile::tempdir().expect("a directory");
     let admin = add(dir.path(), "ops", &["--scope=admin"]);

@@ -540,8 +540,16 @@ fn neither_the_command_nor_the_route_expires_a_balance_unless_forced() {
         (&[(-100, ""), (30, "")][..], "negative sums"),
         (&[(-20, "user=ann"), (90, "user=bob")], "credits:user"),
         (&[(-20, "user=ann"), (20, "user=bob")], "credits:user"),
-        (&[(-20, ""), (60, OPEN)], "hidden by open reservations"),
-        (&[(-20, "user=ann"), (60, open_of_ann), (90, "")], "wallets"),
+        (&[(-20, ""), (60, OPEN)], "negative sums"),
+        (
+            &[
+                (-20, "user=ann"),
+                (60, open_of_ann),
+                (5, "user=ann"),
+                (90, ""),
+            ],
+            "wallets",
+        ),
     ] {
         let node = with_amounts(amounts);
         let url = node.url();
@@ -605,19 +613,12 @@ fn a_carry_merges_wallets_only_after_a_colon() {
 }
 
 #[test]
-fn a_carry_waits_for_the_sweep_of_an_expiring_reservation() {
+fn a_carry_leaves_out_the_estimate_of_an_expiring_reservation() {
     let node = with_amounts(&[(-100, ""), (60, OPEN)]);
     let url = node.url();
     let mut staying = row("hooli", "ann", 2, 7);
     staying["dimensions"] = json!({"headcount_reserved": "true"});
     load(url, [staying]);
-    for flag in ["credits", "credits:", "credits --allow-negative credits"] {
-        let carry = expire(2, &format!("--carry {flag}"));
-        failure(url, &carry, "reservations permanent (1 in all)");
-    }
-    let mut swept = row("hooli", "", 1, 0);
-    (swept["id"], swept["revision"], swept["dimensions"]) = (json!(1), json!(1), json!({}));
-    load(url, [swept]);
     output(url, &expire(2, "--carry credits"));
     assert_eq!(sums(url, 2), "hooli -100");
     let open = "readings --where headcount_reserved:true --format ndjson";

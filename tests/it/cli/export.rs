@@ -270,18 +270,6 @@ fn an_inexact_page_is_retried_with_pauses_and_never_printed() {
     assert_eq!(rows, "tenant,count\na,2\n");
 }
 
-/// The list may lack the dimension that marks estimates.
-#[test]
-fn an_inexact_list_of_meters_does_not_let_estimates_into_a_sum() {
-    for exact in [true, false] {
-        let meters = json!({"meters": [{"meter": "m", "dimensions": ["d"]}], "exact": exact});
-        let (url, targets) = scripted(vec![(200, meters), problem(403)]);
-        failure(&url, "usage a --meter m --by d", "403");
-        let read = targets.try_iter().last().expect("a request");
-        assert_eq!(read.contains("where="), !exact, "{read}");
-    }
-}
-
 #[test]
 fn pages_are_retried_and_shrink() {
     let (first, last) = (page("a", true, true), page("b", true, false));

@@ -189,9 +189,9 @@ async fn a_period_may_begin_and_end_at_any_millisecond() {
 
 #[test]
 fn pages_of_groups_are_as_large_as_the_service_allows() {
-    let (url, targets) = scripted(vec![problem(403); 2]);
+    let (url, targets) = scripted(vec![problem(403)]);
     failure(&url, "usage --meter m --by d", "403");
-    let target = targets.iter().nth(1).expect("a request");
+    let target = targets.try_iter().next().expect("a request");
     assert!(target.contains("&limit=10000&"), "{target}");
 }
 

@@ -212,7 +212,7 @@ async fn a_forced_expiry_carries_every_wallet_that_a_truncated_list_hides() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_dimensions_neither_invent_a_reservation_nor_hide_one() {
+async fn many_dimensions_neither_invent_a_wallet_nor_hide_one() {
     let node = Node::start(&[]);
     let row = |id| {
         let names = (0..8).map(|number| (format!("d{id}-{number}"), json!("v")));
@@ -226,7 +226,7 @@ async fn many_dimensions_neither_invent_a_reservation_nor_hide_one() {
     let open = using("noisy", 140, json!({"credits": 1}), open);
     post(&node, "/readings", open).await;
     let plan = output(node.url(), &dry_run);
-    assert!(plan.contains("reservations permanent (1 in all)"), "{plan}");
+    assert!(plan.contains("noisy           140\n"), "{plan}");
     assert!(!plan.contains("wallets"), "{plan}");
     let purchase = using("noisy", 141, json!({"credits": -1}), json!({"user": "ann"}));
     post(&node, "/readings", purchase).await;

@@ -5,7 +5,9 @@
 use serde::Serialize;
 use serde_json::json;
 use utoipa::openapi::RefOr;
-use utoipa::openapi::schema::{AnyOfBuilder, ArrayBuilder, ObjectBuilder, Schema, Type};
+use utoipa::openapi::schema::{
+    AnyOfBuilder, ArrayBuilder, KnownFormat, ObjectBuilder, Schema, SchemaFormat, Type,
+};
 use utoipa::{PartialSchema, ToSchema};
 
 use super::body::{LIMITS_MAX, RELEASE_AFTER_DEFAULT_S, RELEASE_AFTER_MAX_S};
@@ -143,6 +145,7 @@ impl PartialSchema for ReserveBody {
         if let RefOr::T(Schema::Object(reservation)) = &mut schema {
             let seconds = ObjectBuilder::new()
                 .schema_type(Type::Number)
+                .format(Some(SchemaFormat::KnownFormat(KnownFormat::Double)))
                 .exclusive_minimum(Some(0))
                 .maximum(Some(RELEASE_AFTER_MAX_S))
                 .default(Some(RELEASE_AFTER_DEFAULT_S.into()))
