@@ -112,6 +112,7 @@ fn app(
     let backups = Backups::of_cluster(coordinator.clone(), secret.clone());
     let watched = keys.clone();
     Ok(App::new(coordinator.clone(), config.api.http(), metrics)
+        .with_service(first.service.clone())
         .with_dated_items(config.api.date_items)
         .with_reading_ids(config.api.reading_ids == crate::config::ReadingIds::Text)
         .with_caveat(amqp.queue_type.caveat())

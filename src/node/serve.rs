@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::backup::{plan_of, serve_backups};
@@ -21,6 +22,7 @@ use crate::config::{Reload, ServeArgs};
 use headcount_coordinator::{Coordinator, PartitionedCoordinator};
 use headcount_data_dir::consistency::as_setting;
 use headcount_data_dir::key_markers::note_start;
+use headcount_data_dir::origins::union;
 use headcount_data_dir::partition_dirs::refuse_file;
 use headcount_http::{self as http, App, BackupStores};
 use headcount_keys::Keys;
@@ -73,12 +75,14 @@ pub(crate) async fn serve(
     tracing::info!(took_ms, "coordinator started");
 
     let (secret, described) = (config.secret.cluster_secret_file, coordinator.clone());
+    let service = watch::Sender::new(union(origins.iter().map(|(_, origin)| &origin.service)));
     stores.describe(move || BackupPlan {
         reopenings: Some(described.reopenings()),
         ..plan_of(&origins, None)
     });
     let backups = serve_backups(stores, secret, &config.store.dir.data_dir, lender)?;
     let app = App::new(coordinator.clone(), config.api.http(), metrics)
+        .with_service(service.subscribe())
         .with_dated_items(config.api.date_items)
         .with_reading_ids(config.api.reading_ids == crate::config::ReadingIds::Text)
         .with_backups(backups.with_needs_keys(needs_keys(&config.store.dir.data_dir, &keys)))

@@ -42,6 +42,7 @@ mod rabbitmq;
 mod recovery;
 mod risks;
 mod security;
+mod service_id;
 mod spend_lock;
 mod spend_outages;
 mod spends;

@@ -20,9 +20,9 @@ use headcount_coordinator::{
 };
 use headcount_log_amqp::{
     AcrossPartitions, AmqpLog, AmqpOptions, AmqpRole, Announcement, HeardNode, LogStatus,
-    NamedCounters, Nodes, Presence, Role, SpendLock, confirmed,
+    NamedCounters, Nodes, Presence, Role, SpendLock, confirmed, running_service,
 };
-use headcount_replication::{BarrierEpochs, CounterName, Epoch};
+use headcount_replication::{BarrierEpochs, CounterName, Epoch, Service};
 use headcount_rpc::Replica;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 
@@ -68,6 +68,8 @@ pub struct CoordinatorNode {
     pub presence: Presence,
     /// The log that the coordinator appends to.
     pub log: AmqpLog,
+    /// The service, as the complete counters of this partition last announced it.
+    pub service: watch::Receiver<Service>,
     as_holder: Holder,
     sentinels: Arc<SentinelSender>,
 }
@@ -114,11 +116,13 @@ impl CoordinatorNode {
             coordinator: coordinator.clone(),
             remotes: Remotes::new(settings.connect),
             across,
+            service: watch::Sender::default(),
             announced,
             listening_since: presence.listening_since(),
             configured: named,
             former: is_divided.then_some(former),
         };
+        let service = membership.service.subscribe();
         supervisor.spawn(
             Task::Members,
             membership.follow(presence.nodes(), log.status()),
@@ -132,6 +136,7 @@ impl CoordinatorNode {
             conflicts: Some(conflicts),
             presence,
             log,
+            service,
             as_holder,
             sentinels,
         }
@@ -220,6 +225,7 @@ struct Membership {
     coordinator: Coordinator,
     remotes: Arc<Remotes>,
     across: AcrossPartitions,
+    service: watch::Sender<Service>,
     announced: Arc<Announced>,
     listening_since: watch::Receiver<Option<Instant>>,
     /// The configured counters, which remain members even when silent.
@@ -326,6 +332,9 @@ impl Membership {
             }
         }
         self.across.note(nodes);
+        if let Some(service) = running_service(nodes) {
+            self.service.send_replace(service);
+        }
         let changes = self.remotes.update(nodes);
         for (name, remote) in changes.added {
             let is_configured = self.configured.contains(&name);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::Serialize;
+use tokio::sync::watch;
 
 use crate::backup::Backups;
 use crate::body::parsers::Parsers;
@@ -24,6 +25,7 @@ use headcount_coordinator::plan::Planner;
 use headcount_coordinator::spend::{Lock, Spends};
 use headcount_coordinator::{CounterInfo, PartitionedCoordinator};
 use headcount_keys::Keys;
+use headcount_replication::Service;
 use headcount_rpc::{ErasureNotifier, SpendForwarder};
 
 /// Limits on requests.
@@ -39,6 +41,8 @@ pub struct HttpLimits {
 pub struct App {
     pub(crate) coordinator: PartitionedCoordinator,
     pub(crate) limits: HttpLimits,
+    /// Which service this is.
+    pub(crate) service: watch::Receiver<Service>,
     /// Whether posted items become events, timestamped with the current time.
     pub(crate) dates_items: bool,
     /// Whether the ids of readings are kept as text, not only as hashes.
@@ -87,6 +91,7 @@ impl App {
             spends: Arc::new(Spends::new(coordinator.clone())),
             coordinator,
             limits,
+            service: watch::Sender::default().subscribe(),
             dates_items: false,
             keeps_reading_ids: true,
             bodies: Bodies::new(limits.bodies),
@@ -145,6 +150,11 @@ impl App {
     pub fn keep_sweeping(&self) -> impl Future<Output = !> + Send + use<> {
         let spends = Arc::clone(&self.spends);
         async move { spends.keep_sweeping().await }
+    }
+
+    /// Sets which service this is. A coordinator learns that from its counters.
+    pub fn with_service(self, service: watch::Receiver<Service>) -> Self {
+        Self { service, ..self }
     }
 
     /// Sets the note on a guarantee that the queue type does not provide; `/counters` reports it.

@@ -52,7 +52,7 @@ pub(crate) struct Problem {
     /// What happened, and what to do.
     detail: String,
     /// A machine-readable subtype: `password-sent` if a request has a password in place of an API
-    /// key.
+    /// key, or `tenant-forbidden` if the key has the scope, but is not for a tenant.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false, value_type = String)]
     code: Option<Code>,
@@ -88,6 +88,7 @@ pub(crate) struct Problem {
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Code {
     PasswordSent,
+    TenantForbidden,
     /// Only on the internal route for backups.
     #[serde(untagged)]
     Backup(headcount_rpc::BackupObstacle),
@@ -148,6 +149,7 @@ problems! {
     id_used: 409 "id-used", "The id of the spend is already used";
     in_cluster: 409 "in-cluster", "A cluster can't reopen a tenant";
     loss_refused: 409 "loss-refused", "The loss can't be accepted";
+    other_service: 409 "other-service", "The items are meant for another service";
     reopening: 409 "reopening", "The tenant is being reopened";
     too_many_erased: 409 "too-many-erased", "The limit of erased tenants is reached";
     gone: 410 "expired", "Readings of the period have expired";

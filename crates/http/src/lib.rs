@@ -45,6 +45,7 @@ mod response;
 mod route_table;
 mod routing;
 mod server;
+mod service_id;
 mod slow_spends;
 
 pub use app::{App, HttpLimits};

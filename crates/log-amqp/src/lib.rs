@@ -52,6 +52,7 @@ pub use options::{
 pub use peers::{
     AcrossPartitions, Announcement, Confirmed, ConflictDetector, Expected, HeardNode, Nodes, Role,
     ServiceClaim, Witnesses, cannot_complete, claims, confirmed, may_be_bypassed, not_reached,
+    running_service,
 };
 pub use publish::publisher::AmqpLog;
 pub use publish::state::{AmqpRole, LogStatus, Rename};

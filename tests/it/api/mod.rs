@@ -17,6 +17,7 @@ pub(crate) mod rankings;
 pub(crate) mod reading_list;
 pub(crate) mod reads;
 mod reservations;
+mod service_id;
 pub(crate) mod shippers;
 mod spends;
 pub(crate) mod taking_back;

@@ -244,10 +244,10 @@ impl Grant {
 
     fn check(&self, name: &str) -> Result<(), Problem> {
         match self.restricted() {
-            Some(key) if !key.allows(name) => Err(Problem::forbidden(format!(
-                "The key {} is not for the tenant {name:?}.",
-                key.name
-            ))),
+            Some(key) if !key.allows(name) => {
+                let detail = format!("The key {} is not for the tenant {name:?}.", key.name);
+                Err(Problem::forbidden(detail).with_code(Code::TenantForbidden))
+            }
             _ => Ok(()),
         }
     }

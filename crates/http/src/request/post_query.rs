@@ -1,4 +1,4 @@
-//! Parses the query string of a post: `partial`, and the field mapping.
+//! Parses the query string of a post: `partial`, `service`, and the field mapping.
 //!
 //! Invariant: a parameter that could have no effect on its route is rejected.
 
@@ -8,12 +8,15 @@ use super::params::{QueryParams, tenant};
 use crate::error::Problem;
 use headcount_model::{DIMENSIONS_MAX, VALUES_MAX};
 use headcount_parse::{FieldNames, Mapping, PATH_CHARS_MAX};
+use headcount_replication::ServiceId;
 
 /// The query of a post.
 #[derive(Debug, Default)]
 pub(crate) struct PostQuery {
     /// Whether valid items are accepted even if other items are invalid.
     pub partial: bool,
+    /// The only service that may accept the items.
+    pub service: Option<ServiceId>,
     /// Boxed because it is rare: unboxed, it would enlarge the future of every request.
     pub names: Option<Box<FieldNames>>,
     /// Only for readings.
@@ -65,10 +68,20 @@ impl PostQuery {
         };
         Ok(Self {
             partial: query.flag(known::PARTIAL)?,
+            service: query.one(known::SERVICE)?.map(service).transpose()?,
             names: (names != FieldNames::default()).then(|| Box::new(names)),
             mapping: (mapping != Mapping::default()).then(|| Box::new(mapping)),
         })
     }
+}
+
+fn service(text: &str) -> Result<ServiceId, Problem> {
+    let id = ServiceId::try_from(text.to_owned()).ok();
+    id.filter(|id| id.to_string() == text).ok_or_else(|| {
+        Problem::invalid_parameter(
+            "service must be the header Headcount-Service of a response: 32 hexadecimal digits.",
+        )
+    })
 }
 
 /// Parses `[NAME=]PATH,…`.

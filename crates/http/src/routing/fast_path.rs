@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::http::{Response, StatusCode, Version};
+use axum::http::{HeaderName, HeaderValue, Response, StatusCode, Version};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use http_body_util::Either;
@@ -62,6 +62,11 @@ pub(crate) enum Answer {
 pub(crate) trait PlainHandler {
     /// Answers a request of `caller`, or declines it without any effect.
     async fn answer(&self, request: &Head, body: &[u8], caller: &Caller) -> Answer;
+
+    /// The header that names the service, for an [`Answer::Json`].
+    fn service_header(&self) -> Option<(HeaderName, HeaderValue)> {
+        None
+    }
 }
 
 impl FastPath {
@@ -126,6 +131,10 @@ impl FastPath {
 }
 
 impl PlainHandler for FastPath {
+    fn service_header(&self) -> Option<(HeaderName, HeaderValue)> {
+        self.routes.service_header()
+    }
+
     async fn answer(&self, request: &Head, body: &[u8], caller: &Caller) -> Answer {
         let (routes, method, headers) = (&self.routes, &request.method, &request.headers);
         let (route, tenant) = routes.inner.index.find(method, request.path());

@@ -175,6 +175,11 @@ impl Routes {
             let entry = response.headers_mut().entry(name);
             entry.or_insert(HeaderValue::from_static(value));
         }
+        response.headers_mut().extend(self.service_header());
+    }
+
+    pub(super) fn service_header(&self) -> Option<(HeaderName, HeaderValue)> {
+        crate::service_id::header(&self.inner.app.as_ref()?.service.borrow())
     }
 
     /// Answers a request that is refused before it reaches a route, and counts it.

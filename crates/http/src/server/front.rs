@@ -9,7 +9,7 @@ use std::pin::{Pin, pin};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::http::response::Parts;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use bytes::Buf;
 use http_body_util::BodyExt;
 use httpdate::HttpDate;
@@ -77,7 +77,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: PlainHandler> Front<'_, S, H> {
             let answer = self.fast_path.answer(&request, body, self.caller);
             let (body, closes) = match answer.await {
                 Answer::Json(json) => {
-                    head.set_json(json.len());
+                    head.set_json(json.len(), self.fast_path);
                     (json, false)
                 }
                 Answer::Response(response) => {
@@ -127,13 +127,15 @@ struct ResponseHead {
 
 impl ResponseHead {
     /// Encodes the head for status 200 and JSON, unless it is cached.
-    fn set_json(&mut self, body_bytes: usize) {
+    fn set_json(&mut self, body_bytes: usize, handler: &impl PlainHandler) {
         let now = SystemTime::now();
         let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         if self.cached_for != Some((second, body_bytes)) {
             let headers = [(header::CONTENT_TYPE, JSON)]
                 .into_iter()
-                .chain(COMMON_HEADERS);
+                .chain(COMMON_HEADERS)
+                .map(|(name, value)| (name, HeaderValue::from_static(value)))
+                .chain(handler.service_header());
             self.encode(StatusCode::OK, headers, now, body_bytes);
             self.cached_for = Some((second, body_bytes));
         }

@@ -33,6 +33,14 @@ pub fn claims(nodes: &Nodes) -> impl Iterator<Item = &ServiceClaim> {
     present(nodes).flat_map(|node| &node.services)
 }
 
+/// The ids of the admitted and complete counters, if any is heard. A counter that lost its disk has
+/// a new, meaningless id.
+pub fn running_service(nodes: &Nodes) -> Option<Service> {
+    let running = claims(nodes).filter(|claim| claim.complete && !claim.arriving);
+    let ids = Vec::from_iter(running.flat_map(|claim| claim.service.ids()).copied());
+    (!ids.is_empty()).then(|| ids.into())
+}
+
 /// Whether counter `own` has heard from a peer, or from a coordinator that names no other counter.
 pub(crate) fn has_heard_cluster(own: &CounterName, nodes: &Nodes) -> bool {
     present(nodes).any(|node| match node.role {

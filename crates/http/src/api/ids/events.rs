@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
 
-use super::items::PostProblems;
+use super::items::{PostProblems, ServiceProblems};
 use crate::api::openapi_types::{HeldParam, KeyProblems};
 use crate::api::post::event_schema::{CloudEvent, Event, EventOrEvents};
 use crate::api::post::{Accepted, Post};
@@ -56,6 +56,7 @@ use headcount_model::PostKind;
             body = Accepted,
         ),
         PostProblems,
+        ServiceProblems,
         KeyProblems,
     ),
 )]

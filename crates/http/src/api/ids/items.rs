@@ -69,6 +69,15 @@ pub(crate) enum PostProblems {
     Unavailable(Problem),
 }
 
+/// The error of a post that names its service.
+#[derive(IntoResponses)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) enum ServiceProblems {
+    /// This is not the service that the parameter `service` names. No items were accepted.
+    #[response(status = 409, content_type = PROBLEM_JSON)]
+    Other(Problem),
+}
+
 /// Whether an item is counted.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(example = json!({
@@ -127,6 +136,7 @@ pub(crate) struct ItemAnswer {
             body = Accepted,
         ),
         PostProblems,
+        ServiceProblems,
         KeyProblems,
     ),
 )]

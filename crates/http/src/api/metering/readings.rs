@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
 
-use crate::api::ids::items::PostProblems;
+use crate::api::ids::items::{PostProblems, ServiceProblems};
 use crate::api::ids::voids::void_one;
 use crate::api::openapi_types::{ChangeProblems, HeldParam, IdParam, KeyProblems, TenantParam};
 use crate::api::post::event_schema::CloudEvent;
@@ -58,6 +58,7 @@ use headcount_model::{GroupName, PostKind, Version};
             body = Accepted,
         ),
         PostProblems,
+        ServiceProblems,
         KeyProblems,
     ),
 )]

@@ -250,6 +250,9 @@ impl<'a> Post<'a> {
 
     fn head(&self, query: &str, headers: &HeaderMap) -> Result<Head, Problem> {
         let query = PostQuery::parse(query, params(self.kind))?;
+        if let Some(meant) = query.service {
+            crate::service_id::check(&self.app.service.borrow(), meant)?;
+        }
         // Reject a rate-limited key before spending time on parsing.
         self.grant.take_items(0)?;
         // If the URL's own tenant is forbidden, the key is wrong: the sender must keep its items.

@@ -82,6 +82,9 @@ parameters! {
     TENANT_FIELD = Param::new("tenant_field", String::schema).within(1, PATH_CHARS_MAX);
     /// The tenant of all items. An item that names another tenant is invalid.
     POST_TENANT = Param::new(TENANT.name, tenant_text).within(1, TENANT_CHARS_MAX);
+    /// The header `Headcount-Service` of an earlier response. Any other service then answers with
+    /// 409, and counts nothing. A restored copy is the same service.
+    SERVICE = Param::new("service", || text().pattern(Some("^[0-9a-f]{32}$")).into());
 
     /// The tenant.
     TENANT = Param::new("tenant", TenantText::schema).required().example(|| json!("asd"));
@@ -242,13 +245,15 @@ macro_rules! lists {
 // The description has a route's parameters in this order. Add a new one at the end, because
 // generated clients pass parameters by position.
 lists! {
-    ItemsParams = [ID_FIELD, TENANT_FIELD, POST_TENANT, PARTIAL];
+    ItemsParams = [ID_FIELD, TENANT_FIELD, POST_TENANT, PARTIAL, SERVICE];
     VoidsParams = [ID_FIELD, TENANT_FIELD, POST_TENANT, VOIDS_PARTIAL];
     ReadingVoidsParams = [ID_FIELD, TENANT_FIELD, POST_TENANT, READING_VOIDS_PARTIAL];
-    EventsParams = [ID_FIELD, TENANT_FIELD, POST_TENANT, TIME_FIELD, POST_TZ, EVENTS_PARTIAL];
+    EventsParams = [
+        ID_FIELD, TENANT_FIELD, POST_TENANT, TIME_FIELD, POST_TZ, EVENTS_PARTIAL, SERVICE,
+    ];
     ReadingsParams = [
         ID_FIELD, TENANT_FIELD, POST_TENANT, TIME_FIELD, POST_TZ, VALUES, DIMENSIONS,
-        REVISION_FIELD, READINGS_PARTIAL,
+        REVISION_FIELD, READINGS_PARTIAL, SERVICE,
     ];
 
     ReadParams = [AFTER, CONSISTENCY, TIMEOUT_MS];
