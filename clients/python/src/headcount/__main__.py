@@ -8,6 +8,8 @@ from __future__ import annotations
 import argparse
 import os
 import sys
+from collections.abc import Callable
+from typing import TypeVar
 
 from . import _default_spool
 from ._client import Client
@@ -17,6 +19,8 @@ from ._types import HeadcountError, SpoolError
 # How long `--flush` waits for a service that is down.
 RETRY_FOR_S = 5
 UNITS = (("d", 86400), ("h", 3600), ("min", 60))
+
+T = TypeVar("T")
 
 
 def main() -> int:
@@ -34,33 +38,32 @@ def main() -> int:
         return 1
     if not folders:
         print("0 item(s) wait: this user has no default spool")
-    return max([_visit(folder, is_default, args.flush) for folder in folders], default=0)
+    spools = [_attempt(_open, folder, is_default) for folder in folders]
+    has_failed = None in spools
+    # After all are shown, because a client delivers every folder of its service.
+    for spool, urls in filter(None, spools if args.flush else ()):
+        if spool.ages() or not is_default:
+            has_failed |= not _attempt(_flush, spool, urls, is_default)
+    if args.flush and spools and not has_failed:
+        print("All are delivered.")
+    return int(has_failed)
 
 
-def _visit(folder: str, is_default: bool, flushes: bool) -> int:
+def _attempt(work: Callable[..., T], *args: object) -> T | None:
     try:
-        urls = read_urls(folder)
-        spool = Spool(folder, urls, sys.maxsize)
-        if is_default:
-            print(f"{folder}:")
-        _show(spool, urls)
-        if flushes and (spool.ages() or not is_default):
-            _flush(spool, urls, _key_of(folder, urls) if is_default else os.environ.get("HEADCOUNT_KEY"))
+        return work(*args)
     except (HeadcountError, OSError, ValueError) as error:
         print(f"error: {error}", file=sys.stderr)
-        return 1
-    return 0
+        return None
 
 
-def _key_of(folder: str, urls: list[str]) -> str:
-    """One key must not deliver the items of another, unless the user names the folder."""
-    for key in os.environ.get("HEADCOUNT_KEY", "").strip(), "":
-        if _default_spool.name(urls, key) == os.path.basename(folder):
-            return key
-    raise SpoolError(
-        f"the spool {folder} belongs to another key; set HEADCOUNT_KEY to that key, "
-        "or name the folder to deliver it with this one"
-    )
+def _open(folder: str, is_default: bool) -> tuple[Spool, list[str]]:
+    urls = read_urls(folder)
+    spool = Spool(folder, urls, sys.maxsize)
+    if is_default:
+        print(f"{folder}:")
+    _show(spool, urls)
+    return spool, urls
 
 
 def _show(spool: Spool, urls: list[str]) -> None:
@@ -73,14 +76,21 @@ def _show(spool: Spool, urls: list[str]) -> None:
         print(f"  {name}: {count} item(s), {_age(age_s)} old" + (f", {damaged} damaged" if damaged else ""), flush=True)
 
 
-def _flush(spool: Spool, urls: list[str], key: str | None) -> None:
+def _flush(spool: Spool, urls: list[str], is_default: bool) -> bool:
     # The application could not read the files that another user writes.
     if (owner := os.stat(os.path.join(spool.folder, MANIFEST)).st_uid) != os.geteuid():
         raise SpoolError(f"the spool {spool.folder} belongs to the user {owner}; flush it as that user")
-    Client(urls, key=key, spool=spool.folder, retry_for=RETRY_FOR_S).close()
+    # A default spool goes to another service only if the user names its folder.
+    own = None if is_default else spool.folder
+    Client(urls, key=os.environ.get("HEADCOUNT_KEY"), spool=own, retry_for=RETRY_FOR_S).close()
     if spool.has_held():
         raise SpoolError(f"a running client holds items in {spool.folder}, and delivers them itself")
-    print("All are delivered.")
+    if spool.ages():
+        raise SpoolError(
+            f"items stay in {spool.folder}; set HEADCOUNT_KEY to a key that allows them, "
+            "or name the folder to deliver them to another service"
+        )
+    return True
 
 
 def _age(seconds: float) -> str:

@@ -111,7 +111,7 @@ class _Base:
             raise ValueError("spool_max_bytes must be positive")
         self._transport = Transport([url] if isinstance(url, str) else url, key, timeout, retry_for, ssl_context)
         batching = Batching(batch_size, max_age, max_pending)
-        default = DefaultSpool(self._transport.urls, self._transport.credential)
+        default = DefaultSpool(self._transport)
         self._sender: Sender
         if spool is None:
             self._sender = Queue(self._transport, batching, default, block)
@@ -223,7 +223,7 @@ def _row(tenant: Name, id: Name, time: datetime | None) -> Row:
 class Client(_Base):
     """A client that batches, retries and fails over. Threads may share it, and it survives `fork`.
 
-    Reads flush first and are exact, or raise `DeliveryError`, `RequestError` or `InexactError`. Each takes:
+    Reads include its items and are exact, or raise `DeliveryError`, `RequestError` or `InexactError`. Each takes:
 
         deadline: Seconds for the whole call, with its flush, retries and all pages. Then it raises `DeadlineError`.
         flush: If False, it reads what is delivered, and leaves the failures of items to the next flush.
@@ -249,7 +249,7 @@ class Client(_Base):
         """Wait until everything added so far is durable, or raise `DeliveryError` with what is not.
 
         Items that stay for a retry raise `KeptError`, and readings that lost to another version `ConflictError`.
-        It also waits for what other clients have left in a spool.
+        It also makes one attempt at what other clients have left in a spool.
         """
         self._sender.flush()
 
@@ -616,7 +616,7 @@ class AsyncClient(_Base):
         """Wait until everything added so far is durable, or raise `DeliveryError` with what is not.
 
         Items that stay for a retry raise `KeptError`, and readings that lost to another version `ConflictError`.
-        It also waits for what other clients have left in a spool.
+        It also makes one attempt at what other clients have left in a spool.
         """
         await self._sender.aflush()
 

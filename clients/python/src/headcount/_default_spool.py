@@ -1,4 +1,4 @@
-"""Where a client leaves what it could not deliver, so that the next client of the same URLs and key finds it.
+"""Where a client leaves what it could not deliver, so that the next client of the same service finds it.
 
 All languages derive the same folders. docs/internals/spool.md has the rule.
 
@@ -12,15 +12,22 @@ import hashlib
 import os
 import re
 import stat
+import weakref
 from collections.abc import Callable
 from typing import TypeVar
 
-from ._spool import MANIFEST, Spool
+from ._spool import MANIFEST, Spool, read_urls
+from ._transport import Transport
 from ._types import SpoolError
 
 NAME_DIGITS = 32
+TAG_DIGITS = 8
+# A hash, and the id of the service if the writer knew it.
+FOLDER_NAME = re.compile(r"([0-9a-f]{32})(?:\.([0-9a-f]{32}))?")
 # Short-lived clients in a long outage must not fill the disk.
 BYTES_MAX = 2**30
+# Another client may remove an empty folder under a writer.
+ATTEMPTS_PER_FOLDER = 3
 
 T = TypeVar("T")
 
@@ -28,30 +35,51 @@ T = TypeVar("T")
 class DefaultSpool:
     """It looks up the folders at each use, because a host may change its user after creating a client."""
 
-    def __init__(self, urls: list[str], credential: str) -> None:
-        self._urls = urls
-        self._name = name(urls, credential)
+    def __init__(self, transport: Transport) -> None:
+        self._urls = sorted(set(transport.urls))
+        self._session = transport.session
+        self._keyless_name = name(self._urls, "")
+        self._own_name = name(self._urls, transport.credential)
+        self._opened: dict[str, Spool] = {}
+        weakref.finalize(self, _remove_empty, self._opened)
 
     def existing(self) -> list[str]:
-        """List the folders in which a client has spooled."""
-        return [folder for root in _roots() if _is_spool(root, folder := os.path.join(root, self._name))]
+        """List the folders that this client may deliver."""
+        return [folder for folder in all_folders(skips_unreadable=True) if self._may_deliver(folder)]
+
+    def of_this_service(self) -> list[str]:
+        return [folder for folder in self.existing() if service_of(folder) in (None, self._session.service)]
 
     def open(self, folder: str) -> Spool:
-        return Spool(folder, self._urls, BYTES_MAX)
+        spool = self._opened[folder] = Spool(folder, self._urls, BYTES_MAX)
+        return spool
 
     def write(self, work: Callable[[Spool], T]) -> T:
         """Do work in the first folder in which it succeeds."""
-        causes = []
+        service = self._session.service
+        causes = {}
         for root in _roots():
-            folder = os.path.join(root, self._name)
-            try:
-                if root == _temporary_root():
-                    _make_private(root)
-                    _make_private(folder)
-                return work(self.open(folder))
-            except (OSError, SpoolError) as error:
-                causes.append(str(error))
-        raise SpoolError("; ".join(causes) or "a spool needs a POSIX system")
+            folder = os.path.join(root, f"{self._keyless_name}.{service}" if service else self._own_name)
+            for _ in range(ATTEMPTS_PER_FOLDER):
+                try:
+                    if root == _temporary_root():
+                        _make_private(root)
+                        _make_private(folder)
+                    return work(self.open(folder))
+                except (OSError, SpoolError) as error:
+                    causes[root] = str(error)
+        raise SpoolError("; ".join(causes.values()) or "a spool needs a POSIX system")
+
+    def remove_empty(self) -> None:
+        _remove_empty(self._opened)
+
+    def _may_deliver(self, folder: str) -> bool:
+        if os.path.basename(folder)[:NAME_DIGITS] in (self._keyless_name, self._own_name):
+            return True
+        # The rest was added with a key, for an unknown service. Without a key, this client is likely a test's.
+        with contextlib.suppress(OSError, SpoolError):
+            return self._own_name != self._keyless_name and read_urls(folder) == self._urls
+        return False
 
 
 def name(urls: list[str], credential: str) -> str:
@@ -59,14 +87,29 @@ def name(urls: list[str], credential: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:NAME_DIGITS]
 
 
-def all_folders() -> list[str]:
-    """List this user's default spools, of any URLs and key."""
+def key_tag(transport: Transport) -> str:
+    """Return what stands for a client's key in the names of files."""
+    return name(transport.urls, transport.credential)[:TAG_DIGITS]
+
+
+def service_of(folder: str) -> str | None:
+    return os.path.basename(folder)[NAME_DIGITS + 1 :] or None
+
+
+def all_folders(skips_unreadable: bool = False) -> list[str]:
+    """List this user's default spools, of any service."""
     folders = []
     for root in _roots():
-        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
-            names = sorted(it for it in os.listdir(root) if re.fullmatch(f"[0-9a-f]{{{NAME_DIGITS}}}", it))
+        with contextlib.suppress(OSError if skips_unreadable else FileNotFoundError, NotADirectoryError):
+            names = sorted(filter(FOLDER_NAME.fullmatch, os.listdir(root)))
             folders += [folder for it in names if _is_spool(root, folder := os.path.join(root, it))]
     return folders
+
+
+def _remove_empty(opened: dict[str, Spool]) -> None:
+    for folder in list(opened):
+        with contextlib.suppress(KeyError, OSError, SpoolError):
+            opened.pop(folder).remove_if_empty()
 
 
 def _roots() -> list[str]:

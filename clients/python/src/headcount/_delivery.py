@@ -15,6 +15,7 @@ from time import monotonic, sleep
 from typing import NamedTuple, cast
 
 from ._clock import is_service_behind
+from ._deadline import NO_DEADLINE, Deadline
 from ._readings import Amounts, Pairs
 from ._rows import EncodedReading, Row
 from ._transport import Doubt, Json, Transport, is_astray, iter_backoffs
@@ -71,18 +72,33 @@ class Sieve:
         return [mixed[::2], mixed[1::2]]
 
     def _reaches(self, path: str) -> bool:
-        target, headers = f"{path}?partial=true", {"Content-Type": "application/x-ndjson"}
         try:
-            self._transport.request("POST", target, "accepted", once=True, content="\n", headers=headers)
+            probe(self._transport, path)
         except RequestError as error:
             return not (error.foreign or error.retryable)
         return True
 
 
+def probe(transport: Transport, path: str, service: str | None = None, deadline: Deadline = NO_DEADLINE) -> None:
+    """Post no items, once."""
+    request: Json = {"content": "\n", "headers": {"Content-Type": "application/x-ndjson"}, "deadline": deadline}
+    transport.request("POST", _target(path, service), "accepted", once=True, is_urgent=deadline.is_set, **request)
+
+
+def _target(path: str, service: str | None) -> str:
+    return f"{path}?partial=true&service={service}" if service else f"{path}?partial=true"
+
+
 def deliver(
-    transport: Transport, rows: list[Row], size: int, *, void: str | None = None, sieve: Sieve | None = None
+    transport: Transport,
+    rows: list[Row],
+    size: int,
+    *,
+    void: str | None = None,
+    sieve: Sieve | None = None,
+    service: str | None = None,
 ) -> Result:
-    """Add items, or post them to the path `void`.
+    """Add items, or post them to the path `void`. With `service`, any other service refuses them.
 
     With a sieve, the caller keeps and retries items, so the first error that is no verdict on them ends the delivery.
     """
@@ -96,7 +112,7 @@ def deliver(
         group, done = groups.pop(), 0
         while batch := group[done : done + size]:
             try:
-                refused += _post(transport, batch, void, once)
+                refused += _post(transport, batch, void, once, service)
                 if sieve:
                     sieve.refusals = 0
             except RequestError as error:
@@ -105,15 +121,14 @@ def deliver(
                     continue
                 # A traceback would keep all items in memory for as long as this error.
                 error.with_traceback(None)
-                is_forbidden = error.status == 403 and not error.foreign
                 if sieve and sieve.blames_items(error):
                     if halves := sieve.halves(batch):
                         groups += [group[done + len(batch) :], *halves]
                         break
-                elif error.retryable or (once and not is_forbidden and error.status != 413):
+                elif error.retryable or (once and not is_forbidden(error) and error.status != 413):
                     # The other items have waited as long as those that were retried.
                     return Result(refused, [row for rest in (group[done:], *groups) for row in rest], error)
-                if is_forbidden and (half := set(sorted({row[0] for row in batch})[1::2])):
+                if is_forbidden(error) and (half := set(sorted({row[0] for row in batch})[1::2])):
                     groups += [[row for row in batch if row[0] in half], [row for row in batch if row[0] not in half]]
                 else:
                     refused += [(row, error) for row in batch]
@@ -150,6 +165,16 @@ def _deliver_from_memory(transport: Transport, rows: list[Row], size: int) -> Re
         refused = [it for it in refused if not is_astray(it[1])] + again.refused
         unsent, error = again.unsent + unsent, again.error
     return Result(refused, unsent, error)
+
+
+def is_forbidden(error: RequestError) -> bool:
+    """Return whether the key may not post these items. A proxy's 403 is about one item, and not about the key."""
+    return error.status == 403 and not error.foreign
+
+
+def is_moot(error: RequestError) -> bool:
+    """Return whether an item was refused for a tenant whose items no answer to this key includes."""
+    return error.code in ("tenant-erased", "tenant-forbidden")
 
 
 def may_pass_later(row: Row, error: RequestError) -> bool:
@@ -210,14 +235,18 @@ def _object(pairs: Pairs) -> str:
     return "{" + ",".join([f"{quote(name)}:{quote(text)}" for name, text in pairs]) + "}"
 
 
-def _post(transport: Transport, batch: list[Row], void: str | None, once: bool) -> list[tuple[Row, RequestError]]:
-    with posting(transport, batch, void) as request:
+def _post(
+    transport: Transport, batch: list[Row], void: str | None, once: bool, service: str | None
+) -> list[tuple[Row, RequestError]]:
+    with posting(transport, batch, void, service) as request:
         receipt = transport.request(**request, has_halves=len(batch) > 1, once=once)
     return accept_receipt(transport, batch, request, receipt)
 
 
 @contextlib.contextmanager
-def posting(transport: Transport, batch: list[Row], void: str | None = None) -> Iterator[Json]:
+def posting(
+    transport: Transport, batch: list[Row], void: str | None = None, service: str | None = None
+) -> Iterator[Json]:
     """Surround the post of a batch of one kind, and yield the transport's arguments."""
     body = "\n".join(map(line, batch)) + "\n"
     if len(body) > BODY_BYTES_MAX:
@@ -225,7 +254,7 @@ def posting(transport: Transport, batch: list[Row], void: str | None = None) -> 
     rest = batch[0][2]
     path = void or ("/items" if rest is None else "/readings" if type(rest) is EncodedReading else "/events")
     headers = {"Content-Type": "application/x-ndjson", **transport.session.headers()}
-    target = {"method": "POST", "path": f"{path}?partial=true", "field": "accepted"}
+    target = {"method": "POST", "path": _target(path, service), "field": "accepted"}
     doubt = Doubt()
     try:
         yield {**target, "content": body, "headers": headers, "doubt": doubt}

@@ -1,6 +1,7 @@
 """Delivers what earlier clients have left in the default spool.
 
-Invariant: inherited items fail no call. They have their own thread and connections, and their troubles are logged.
+Invariant: inherited items fail no call, and a call waits for them only while the service responds. They have their own
+thread and connections, and their troubles are logged.
 """
 
 from __future__ import annotations
@@ -10,16 +11,19 @@ import logging
 import time
 from collections.abc import Callable
 
-from ._default_spool import DefaultSpool
+from ._deadline import Deadline
+from ._default_spool import DefaultSpool, key_tag, service_of
+from ._delivery import probe
 from ._log import log
 from ._pass import REFUSED_RETRY_S, Pass
 from ._rounds import NEVER, Outcome, Rounds
-from ._spool import Spool
-from ._transport import Transport
-from ._types import DeliveryError, Failure, HeadcountError, SpoolError
+from ._transport import BACKOFF_MAX_S, Transport, is_astray
+from ._types import DeadlineError, DeliveryError, Failure, RequestError, SpoolError
 
 # How often a client that delivers looks for items. In a rolling restart, they appear after it was created.
 LOOK_S = 60
+# How long the service may take for the empty post that precedes a folder's items.
+PROBE_MAX_S = 3
 
 
 class Heir(Rounds):
@@ -27,6 +31,7 @@ class Heir(Rounds):
         self._batch_size = batch_size
         self._default = default
         self._own_folder = own_folder
+        self._tag = key_tag(transport)
         self._looked_at = time.monotonic()
         sibling = transport.sibling()
         # So that the client's reads include these items.
@@ -42,53 +47,68 @@ class Heir(Rounds):
             self._looked_at = now
             self.resume()
 
-    def has_items(self) -> bool:
-        return any(map(self._has_items, self._folders()))
-
     def discard(self, tenant: str) -> None:
-        for spool in map(self._default.open, filter(self._has_items, self._folders())):
-            with spool.explained():
-                spool.discard(tenant)
+        for folder in self._default.of_this_service():
+            if folder != self._own_folder:
+                with (spool := self._default.open(folder)).explained():
+                    spool.discard(tenant)
 
-    def _folders(self) -> list[str]:
-        return [it for it in self._default.existing() if it != self._own_folder]
+    def _folders_to_try(self) -> list[str]:
+        return [it for it in self._default.existing() if it != self._own_folder and self._has_items(it)]
 
     def _has_items(self, folder: str) -> bool:
         try:
-            return self._default.open(folder).has_items()
+            return self._default.open(folder).has_items_for(self._tag)
         except (OSError, SpoolError):
             # The round logs why.
             return True
 
     def _has_leftovers(self) -> bool:
-        return not self._closed and self.has_items()
+        return not self._closed and bool(self._folders_to_try())
 
     def _needs_round(self) -> bool:
-        return self.has_items()
+        return self._rounds_begun == self._rounds_ended and bool(self._folders_to_try())
 
     def _take(self) -> Callable[[], Outcome]:
         return self._deliver
 
     def _deliver(self) -> Outcome:
-        outcomes = [self._deliver_folder(folder) for folder in self._folders()]
+        """No outcome has an error, because a flush would wait for the pause that follows one."""
+        outcomes = []
+        for folder in self._folders_to_try():
+            try:
+                outcomes.append(self._deliver_folder(folder))
+            except Exception as error:  # Callers wait for this round, whatever went wrong.
+                is_outage = isinstance(error, DeadlineError) or (isinstance(error, RequestError) and error.retryable)
+                note = f"items of an earlier client are not delivered yet, but kept in the spool {folder}: {error}"
+                due = time.monotonic() + (BACKOFF_MAX_S if is_outage else REFUSED_RETRY_S)
+                outcomes.append(Outcome(note=note, due=due))
+                if is_outage:
+                    break
+        self._default.remove_empty()
         outcome = min(outcomes, key=lambda it: it.due, default=Outcome())
         return outcome._replace(due=NEVER) if self._closed else outcome
 
     def _deliver_folder(self, folder: str) -> Outcome:
-        later = time.monotonic() + REFUSED_RETRY_S
-        spool: Spool | None = None
+        spool, service = self._default.open(folder), service_of(folder)
+        this = Pass(spool, self._transport, self._batch_size, _log_invalid, service)
         try:
-            spool = self._default.open(folder)
-            this = Pass(spool, self._transport, self._batch_size, _log_invalid)
+            self._probe(service)
             this.run()
-        except Exception as cause:  # Callers wait for this round, whatever went wrong.
-            error = cause.with_traceback(None) if isinstance(cause, HeadcountError) else SpoolError(repr(cause))
-            if spool:
-                with contextlib.suppress(OSError):
-                    spool.sync()
-            note = f"items of an earlier client are not delivered yet, but kept in the spool {folder}: {error}"
-            return Outcome(error, note=note, due=later if isinstance(error, SpoolError) else 0)
-        return Outcome(note=this.refusal_note(), due=later) if this.refused else Outcome()
+        except Exception:
+            with contextlib.suppress(OSError):
+                spool.sync()
+            raise
+        return Outcome(note=note, due=time.monotonic() + REFUSED_RETRY_S) if (note := this.note()) else Outcome()
+
+    def _probe(self, service: str | None) -> None:
+        """Raise if the service is down or another one, or if the key may not write."""
+        try:
+            probe(self._transport, "/items", service, Deadline(PROBE_MAX_S))
+        except RequestError as error:
+            # A proxy may pass only the paths that the items need.
+            if not is_astray(error):
+                raise
 
 
 def _log_invalid(failures: list[Failure]) -> None:

@@ -68,7 +68,7 @@ class Journal:
     def note(self, count: int, error: RequestError) -> str:
         return (
             f"{count} item(s) not delivered yet, but kept in the spool {' and '.join(self._folders())}, "
-            f"which the next client of this URL and key delivers: {error}"
+            f"which the next client of this service delivers: {error}"
         )
 
     def _folders(self) -> list[str]:

@@ -14,7 +14,9 @@ from urllib.parse import quote
 
 from . import _readings
 from ._log import log
-from ._reads import Read, begins_with, encodable, is_tenant, route, understood
+from ._names import text
+from ._reads import Read, encodable, route, understood
+from ._rows import Concern
 from ._times import boundary, instant
 from ._transport import Json
 from ._types import (
@@ -56,7 +58,7 @@ class _InvoiceRun(Read[list[MeterUsage]]):
 
 def lookup(tenant: Name, id: Name) -> Read[ReadingLookup]:
     path, names = route("/items/{tenant}/readings/{id}", "/tenant/reading", tenant=tenant, id=id)
-    return Read(path, _lookup, {**names}, is_tenant(tenant))
+    return Read(path, _lookup, {**names}, _readings_of(tenant))
 
 
 def readings(
@@ -72,7 +74,7 @@ def readings(
     if chosen == []:
         raise ValueError("meter needs a name; without one it would select every reading")
     path, names = route("/items/{tenant}/readings", "/tenant/readings", tenant=tenant)
-    return Read(path, decode, {**names, **params, "meter": chosen, "order": order}, is_tenant(tenant))
+    return Read(path, decode, {**names, **params, "meter": chosen, "order": order}, _readings_of(tenant))
 
 
 def horizon() -> Read[datetime | None]:
@@ -84,12 +86,12 @@ def horizon() -> Read[datetime | None]:
 
 def meters(tenant: Name) -> Read[list[MeterNames]]:
     path, names = route("/items/{tenant}/meters", "/tenant/meters", tenant=tenant)
-    return Read(path, _names, {**names}, is_tenant(tenant))
+    return Read(path, _names, {**names}, _readings_of(tenant))
 
 
 def meter(tenant: Name, name: str, params: Json) -> Read[MeterUsage]:
     path, names = route("/items/{tenant}/meters/{meter}", "/tenant/meter", tenant=tenant, meter=_readings.name(name))
-    return Read(path, lambda page: _usage(page, page), {**names, **params}, is_tenant(tenant))
+    return Read(path, lambda page: _usage(page, page), {**names, **params}, _readings_of(tenant))
 
 
 def meter_by_tenant(name: str, prefix: Name, at_least: Amount | None, params: Json) -> Read[list[MeterUsage]]:
@@ -102,7 +104,7 @@ def meter_by_tenant(name: str, prefix: Name, at_least: Amount | None, params: Js
 
     least = None if at_least is None else _readings.decimal("at_least", at_least)
     params = {**params, "prefix": encodable(prefix), "at_least": least}
-    return _InvoiceRun(f"/meters/{quote(_readings.name(name), safe='')}", decode, params, begins_with(prefix))
+    return _InvoiceRun(f"/meters/{quote(_readings.name(name), safe='')}", decode, params, _readings_below(prefix))
 
 
 def meter_total(name: str, prefix: Name, params: Json) -> Read[MeterTotal]:
@@ -112,7 +114,7 @@ def meter_total(name: str, prefix: Name, params: Json) -> Read[MeterTotal]:
 
     # A total has no pages.
     params = {**params, "prefix": encodable(prefix), "limit": None}
-    return Read(f"/meters/{quote(_readings.name(name), safe='')}/total", decode, params, begins_with(prefix))
+    return Read(f"/meters/{quote(_readings.name(name), safe='')}/total", decode, params, _readings_below(prefix))
 
 
 def selection(
@@ -181,3 +183,12 @@ def _buckets(row: Json) -> list[MeterBucket]:
 
 def _amount(text: str | None) -> Decimal | None:
     return None if text is None else Decimal(text)
+
+
+def _readings_of(tenant: Name) -> Concern:
+    return {(text(tenant), True)}.__contains__
+
+
+def _readings_below(prefix: Name) -> Concern:
+    start = text(prefix)
+    return lambda topic: topic[1] and topic[0].startswith(start)

@@ -20,7 +20,7 @@ from ._log import Throttle
 from ._pass import KEPT_LISTED_MAX
 from ._rescue import Rescue
 from ._rounds import Condition, Outcome
-from ._rows import Row
+from ._rows import Concern, Row, topic
 from ._sender import OVERFLOW_SETTLEMENTS_MAX, Batching, Sender
 from ._transport import Transport
 from ._types import DeliveryError, RequestError, SpoolError
@@ -133,6 +133,9 @@ class Queue(Sender):
 
     def _has_items(self) -> bool:
         return bool(self._rows)
+
+    def _holds(self, concerns: Concern) -> bool:
+        return any(map(concerns, map(topic, list(self._rows))))
 
     def _discard(self, tenant: str) -> None:
         with self._lock:

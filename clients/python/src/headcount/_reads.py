@@ -11,6 +11,7 @@ from urllib.parse import urlencode
 
 from ._names import text, texts
 from ._routes import Route, choose
+from ._rows import Concern
 from ._times import boundary, instant
 from ._transport import Json
 from ._types import Bucket, Cohort, Cohorts, InexactError, Lookup, Name, RequestError, Step, TenantCount, Usage
@@ -26,8 +27,7 @@ class Read(Generic[T]):
     path: str
     decode: Callable[[Json], T]
     params: Json
-    # Whether the answer depends on the items of a tenant.
-    concerns: Callable[[str], bool]
+    concerns: Concern
     has_more: bool = True
 
     def accept(self, answer: Json) -> T:
@@ -59,7 +59,7 @@ def understood() -> Iterator[None]:
 
 def count(tenant: Name) -> Read[int]:
     path, names = route("/items/{tenant}/count", "/counts", tenant=tenant)
-    return Read(path, lambda answer: (answer["counts"][0] if names else answer)["count"], {**names}, is_tenant(tenant))
+    return Read(path, lambda answer: (answer["counts"][0] if names else answer)["count"], {**names}, ids_of(tenant))
 
 
 def counts(tenants: Iterable[Name]) -> list[Read[list[TenantCount]]]:
@@ -75,7 +75,7 @@ def counts(tenants: Iterable[Name]) -> list[Read[list[TenantCount]]]:
             room = NAMES_BYTES_MAX
         parts[-1].append(name)
         room -= size
-    concerns = {name for part in parts for name in part}.__contains__
+    concerns = {(name, False) for part in parts for name in part}.__contains__
     return [Read("/counts", lambda answer: _counts(answer["counts"]), {"tenant": part}, concerns) for part in parts]
 
 
@@ -89,17 +89,17 @@ def merge(parts: list[list[TenantCount] | InexactError]) -> list[TenantCount]:
 
 def lookup(tenant: Name, id: Name) -> Read[Lookup]:
     path, names = route("/items/{tenant}/ids/{id}", "/tenant/item", tenant=tenant, id=id)
-    return Read(path, _lookup, {**names}, is_tenant(tenant))
+    return Read(path, _lookup, {**names}, ids_of(tenant))
 
 
 def usage(tenant: Name, period: Json, window: int | None) -> Read[Usage]:
     path, names = route("/items/{tenant}/usage", "/tenant/usage", tenant=tenant)
-    return Read(path, _usage, {**names, **period, "window": window}, is_tenant(tenant))
+    return Read(path, _usage, {**names, **period, "window": window}, ids_of(tenant))
 
 
 def cohorts(tenant: Name, period: Json) -> Read[Cohorts]:
     path, names = route("/items/{tenant}/cohorts", "/tenant/cohorts", tenant=tenant)
-    return Read(path, _cohorts, {**names, **period}, is_tenant(tenant))
+    return Read(path, _cohorts, {**names, **period}, ids_of(tenant))
 
 
 def tenants(prefix: Name, limit: int | None) -> Read[list[TenantCount]]:
@@ -127,12 +127,14 @@ def _zone(at: date | str | None) -> str | None:
     return name.removeprefix("posix/").removeprefix("right/") if name and name != "localtime" else None
 
 
-def is_tenant(tenant: Name) -> Callable[[str], bool]:
-    return lambda other: other == text(tenant)
+def ids_of(tenant: Name) -> Concern:
+    return {(text(tenant), False)}.__contains__
 
 
-def begins_with(prefix: Name) -> Callable[[str], bool]:
-    return lambda tenant: tenant.startswith(text(prefix))
+def begins_with(prefix: Name) -> Concern:
+    """A list of tenants also has those with only readings."""
+    start = text(prefix)
+    return lambda topic: topic[0].startswith(start)
 
 
 def encodable(name: Name) -> str:

@@ -25,6 +25,7 @@ from typing import NamedTuple
 from . import _process, _sigterm, _uwsgi
 from ._deadline import NO_DEADLINE, Deadline
 from ._log import Throttle
+from ._rows import Topic
 from ._transport import Transport, iter_backoffs
 from ._types import Failure, HeadcountError, RequestError
 
@@ -43,8 +44,8 @@ class Outcome(NamedTuple):
     # Some of the items that are kept, and a sentence on where and why.
     kept: Sequence[Failure] = ()
     note: str = ""
-    # The tenants whose items were refused and are kept.
-    refused: Collection[str] = ()
+    # The topics whose answers lack items that were refused and are kept.
+    refused: Collection[Topic] = ()
     # When the next round is due, if nothing is added.
     due: float = NEVER
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from datetime import datetime
 from typing import NamedTuple, Union
 
@@ -16,3 +17,12 @@ class EncodedReading(NamedTuple):
 # An `Item` as a plain tuple, which is much cheaper to create. A time from a spool stays text, as it was written.
 # A reading has its `EncodedReading` in place of the time.
 Row = tuple[str, str, Union[datetime, str, EncodedReading, None]]
+
+# The tenant of an item, and whether it is a reading.
+Topic = tuple[str, bool]
+# Whether the answer of a read depends on the items of a topic.
+Concern = Callable[[Topic], bool]
+
+
+def topic(row: Row) -> Topic:
+    return row[0], type(row[2]) is EncodedReading

@@ -2,8 +2,8 @@
 
 Subclasses hold the items, in memory or in a spool.
 
-Invariant: an item that is given up is logged, and raised by the next flush. If it may pass later, it stays in the
-default spool until then.
+Invariant: an item that is given up is logged, and raised by the next flush or by a read whose answer lacks it. If it
+may pass later, it stays in the default spool until then.
 """
 
 from __future__ import annotations
@@ -13,19 +13,19 @@ import logging
 import math
 import time
 from abc import abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from ._deadline import Deadline
 from ._default_spool import DefaultSpool
-from ._delivery import fail, failure, may_pass_later
+from ._delivery import fail, failure, is_moot, may_pass_later
 from ._heir import Heir
 from ._journal import Journal
 from ._log import Throttle, log
 from ._pass import KEPT_LISTED_MAX
 from ._rescue import Rescue
 from ._rounds import NEVER, Condition, Outcome, Rounds
-from ._rows import Row
+from ._rows import Concern, Row, topic
 from ._transport import Transport
 from ._types import DeadlineError, DeliveryError, Failure, KeptError, RequestError, SpoolError
 
@@ -33,9 +33,6 @@ from ._types import DeadlineError, DeliveryError, Failure, KeptError, RequestErr
 AGE_MAX_S = 365 * 86400
 # Settlements cannot wait for space, so this many may stay in memory beyond a full queue or spool.
 OVERFLOW_SETTLEMENTS_MAX = 100_000
-
-# Whether a read depends on the items of a tenant.
-Concern = Callable[[str], bool]
 
 
 class Batching(NamedTuple):
@@ -45,7 +42,7 @@ class Batching(NamedTuple):
 
 
 class _Report(NamedTuple):
-    """What a flush has collected."""
+    """What a flush or a read has collected."""
 
     given_up: list[Failure]
     # The items that `close` has left in the default spool.
@@ -101,6 +98,10 @@ class Sender(Rounds):
         """Return whether items may be waiting."""
 
     @abstractmethod
+    def _holds(self, concerns: Concern) -> bool:
+        """Return whether items may be waiting on which a read depends."""
+
+    @abstractmethod
     def _discard(self, tenant: str) -> None:
         """Forget a tenant's waiting items."""
 
@@ -125,47 +126,53 @@ class Sender(Rounds):
             self._give_up([failure(row, error)], self._max_pending)
 
     def keeps_items(self) -> bool:
-        return self._has_items() or bool(self._refused) or self.heir.has_items()
+        return self._has_items() or bool(self._refused) or bool(self._default.existing())
 
     def discard(self, tenant: str) -> None:
         """Forget the kept items of a tenant that is erased."""
         self._transport.undelivered.discard(tenant)
         self._discard(tenant)
         with self._lock:
-            self._refused = [row for row in self._refused if row[0] != tenant]
-            try:
-                self._refused_journal.replace(self._refused)
-            except SpoolError:
-                self._refused_journal.clear()
+            self._keep_refused([row for row in self._refused if row[0] != tenant])
         self.heir.discard(tenant)
 
     def flush(self, is_last: bool = False) -> None:
         self.notice_fork()
-        known, end = self._last_report, time.monotonic() + self._transport.retry_for
+        known = self._last_report
         left = self.drain()
         if self._is_through(left):
-            self.heir.drain(retry_for=end - time.monotonic())
+            self.heir.drain()
         self._report_all(known, left, is_last)
 
     async def aflush(self, is_last: bool = False) -> None:
         self.notice_fork()
-        known, end = self._last_report, time.monotonic() + self._transport.retry_for
+        known = self._last_report
         left = await self.adrain()
         if self._is_through(left):
-            await self.heir.adrain(retry_for=end - time.monotonic())
+            await self.heir.adrain()
         self._report_all(known, left, is_last)
 
     def flush_for_read(self, concerns: Concern, deadline: Deadline) -> None:
-        """A backlog of other clients must not use up a deadline, or delay every read."""
-        known = self._last_report
-        self._report(known, self.drain(deadline), concerns)
+        """A backlog of other tenants or clients must not use up a deadline, or delay every read."""
+        deadline.cap()
+        known, left = self._last_report, None
+        if self._holds(concerns):
+            left = self.drain(deadline)
+        elif self._has_time_for_others(deadline):
+            left = self.drain(retry_for=0)
+        self._report_to_read(known, left, concerns)
         if not deadline.is_set:
             self.heir.notice_fork()
             self.heir.wait(self.heir.is_past_first_round)
 
     async def aflush_for_read(self, concerns: Concern, deadline: Deadline) -> None:
-        known = self._last_report
-        self._report(known, await self.adrain(deadline), concerns)
+        deadline.cap()
+        known, left = self._last_report, None
+        if self._holds(concerns):
+            left = await self.adrain(deadline)
+        elif self._has_time_for_others(deadline):
+            left = await self.adrain(retry_for=0)
+        self._report_to_read(known, left, concerns)
         if not deadline.is_set:
             self.heir.notice_fork()
             await self.heir.async_wait(self.heir.is_past_first_round)
@@ -185,8 +192,12 @@ class Sender(Rounds):
         return self._closed and self._thread is None and self._due == NEVER
 
     def _is_through(self, left: Outcome | None) -> bool:
-        """Return whether the service takes items, so that inherited ones are worth waiting for."""
+        """Return whether inherited items are worth an attempt, after a round of this client's items."""
         return not (self._handed_over or (left and left.error))
+
+    def _has_time_for_others(self, deadline: Deadline) -> bool:
+        """Return whether a read waits for one attempt at items on which it may not depend."""
+        return not (deadline.is_set or self._paused_until)
 
     def _last_retry(self) -> float:
         """Return until when items are retried, now that the client or the process ends."""
@@ -254,19 +265,41 @@ class Sender(Rounds):
         self._failures, self._refused, self._handed_over = [], [], None
         return report
 
-    def _report(self, known: _Report | None, left: Outcome | None, concerns: Concern | None = None) -> None:
+    def _keep_refused(self, rows: list[Row]) -> None:
+        """The lock is held."""
+        self._refused = rows
+        try:
+            self._refused_journal.replace(rows)
+        except SpoolError:
+            self._refused_journal.clear()
+
+    def _report(self, known: _Report | None, left: Outcome | None) -> None:
         with self._lock:
             if self._failures or self._handed_over:
                 self._last_report = self._collect()
-            # Also if a concurrent call has collected the failures: they may be this caller's.
-            report = self._last_report if self._last_report is not known else None
-        given_up = report.given_up if report else []
-        left = (report and report.handed_over) or left
-        if left and (left.error or any(concerns is None or concerns(tenant) for tenant in left.refused)):
-            note = f"{left.note}. Refused: {DeliveryError(given_up)}" if given_up else left.note
-            raise KeptError([*given_up, *left.kept], note) from left.error
-        if given_up:
-            raise DeliveryError(given_up)
+            report = self._report_since(known)
+        _raise(report.given_up, report.handed_over or left)
+
+    def _report_to_read(self, known: _Report | None, left: Outcome | None, concerns: Concern) -> None:
+        """Raise what the answer of a read would lack, and leave the other failures to a flush."""
+
+        def is_lacking(it: Failure) -> bool:
+            return concerns((it.item.tenant, it.reading is not None)) and not is_moot(it.error)
+
+        with self._lock:
+            if taken := list(filter(is_lacking, self._failures)):
+                self._last_report = _Report(taken, None)
+                self._failures = [it for it in self._failures if not is_lacking(it)]
+                names = {it.item[:2] for it in taken}
+                self._keep_refused([row for row in self._refused if not (row[:2] in names and concerns(topic(row)))])
+            report = self._report_since(known)
+            handed_over = report.handed_over or self._handed_over
+        is_kept = left and (any(map(concerns, left.refused)) or (left.error and self._holds(concerns)))
+        _raise(list(filter(is_lacking, report.given_up)), handed_over or (left if is_kept else None))
+
+    def _report_since(self, known: _Report | None) -> _Report:
+        """A concurrent call may have collected this caller's failures."""
+        return self._last_report if self._last_report and self._last_report is not known else _Report([], None)
 
     def _report_all(self, known: _Report | None, left: Outcome | None, is_last: bool) -> None:
         """Undelivered items come first. Conflicts wait for the next flush, or without one become the cause."""
@@ -276,5 +309,16 @@ class Sender(Rounds):
             if is_last and (conflicts := self._transport.conflicts.collect()):
                 conflicts.__context__, error.__cause__ = error.__cause__, conflicts
             raise
+        finally:
+            if is_last:
+                self._default.remove_empty()
         if conflicts := self._transport.conflicts.collect():
             raise conflicts
+
+
+def _raise(given_up: list[Failure], left: Outcome | None) -> None:
+    if left and left.note:
+        note = f"{left.note}. Refused: {DeliveryError(given_up)}" if given_up else left.note
+        raise KeptError([*given_up, *left.kept], note) from left.error
+    if given_up:
+        raise DeliveryError(given_up)

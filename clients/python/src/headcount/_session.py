@@ -1,7 +1,8 @@
-"""What a read must ask for to include all writes of a client."""
+"""What a client knows of its service: its id, and what a read must ask for to include all writes of the client."""
 
 from __future__ import annotations
 
+import re
 import threading
 from typing import Any
 
@@ -9,6 +10,7 @@ from ._types import InexactError, RequestError
 
 # The length of all tokens with their commas. Proxies limit headers and URLs to about 8 KiB.
 TOKENS_CHARS_MAX = 4000
+SERVICE_ID = re.compile("[0-9a-f]{32}")
 
 
 class Session:
@@ -18,6 +20,8 @@ class Session:
         # The latest is last.
         self._tokens: list[str] = []
         self._needs_strong = False
+        # The service for which undelivered items are spooled.
+        self.service: str | None = None
         self.reset_lock()
 
     def reset_lock(self) -> None:
@@ -42,6 +46,11 @@ class Session:
             self._tokens = [token for token in self._tokens if token not in replaced and token not in fresh] + fresh
             if self._needs_strong or len(",".join(self._tokens)) > TOKENS_CHARS_MAX:
                 self.fall_back()
+
+    def note_service(self, id: str, is_success: bool) -> None:
+        """Take the id in a response. A stranger that refuses the client during an outage must not inherit its items."""
+        if id != self.service and (is_success or not self.service) and SERVICE_ID.fullmatch(id):
+            self.service = id
 
     def fall_back(self) -> None:
         """Go over to strong reads with the latest token."""

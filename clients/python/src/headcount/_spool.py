@@ -20,7 +20,7 @@ import sys
 import time
 import weakref
 from collections.abc import Iterator
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from . import _records
 from ._log import log
@@ -40,10 +40,17 @@ RACES_MAX = 100
 CLAIM_S = 5
 # The age at which a temporary file is taken for that of a dead process.
 TEMPORARY_AGE_MAX_S = 60
+# The kind of the items that are forbidden to some keys begins with this. The tags of those keys follow.
+FORBIDDEN = "refused.for"
+# The most keys that such a kind names.
+TAGS_MAX = 8
 # The kind, and unless the file is open, the Unix milliseconds at which it was named and by whom.
-FILE_NAME = re.compile(r"(items|readings|refused|refused\.readings|temporary)\.(?:open|(\d+)-([0-9a-f]+)-\d+)")
+FILE_NAME = re.compile(
+    r"(items|readings|refused|refused\.readings|refused\.for(?:-[0-9a-f]{8})+|temporary)"
+    r"\.(?:open|(\d+)-([0-9a-f]+)-\d+)"
+)
 
-Kind = Literal["items", "readings", "refused", "refused.readings", "temporary"]
+Kind = str
 # The kinds that are added to, each with that of its refused records. Readings have files of their own, which a client
 # without readings leaves alone: it would take their records for events.
 REFUSED: dict[Kind, Kind] = {"items": "refused", "readings": "refused.readings"}
@@ -184,9 +191,12 @@ class Spool:
         ]
         return [name for name in names if not self._is_held(name)]
 
-    def has_items(self) -> bool:
-        """Return whether any file has records, apart from those that other clients hold."""
-        return any(not self._is_held(name) for name, _ in self.ages())
+    def has_items_for(self, tag: str) -> bool:
+        """Return whether any file has records that a key may try, and that no other client holds."""
+        return any(not (is_forbidden_to(name, tag) or self._is_held(name)) for name, _ in self.ages())
+
+    def forbidden_kinds(self) -> list[Kind]:
+        return sorted({name[1] for name in self._names() if name[1].startswith(FORBIDDEN)})
 
     def ages(self) -> list[tuple[str, float]]:
         """List the files that have records, with the seconds since their last write. The oldest is first."""
@@ -198,13 +208,13 @@ class Spool:
         return any(self._is_held(name) for name, _ in self.ages())
 
     def has_refused(self) -> bool:
-        return any(name[1] in REFUSED.values() for name in self._names())
+        return any(name[1].startswith("refused") for name in self._names())
 
-    def read(self, name: str) -> Content:
+    def read(self, name: str, bytes_max: int = -1) -> Content:
         """A file that another client has deleted reads as empty."""
         try:
             with open(self._path(name), "rb") as file:
-                data = file.read()
+                data = file.read(bytes_max)
                 return Content(name, *_records.decode(data), os.fstat(file.fileno()).st_ino, len(data))
         except FileNotFoundError:
             return Content(name, [])
@@ -236,13 +246,25 @@ class Spool:
     def discard(self, tenant: str) -> None:
         """Remove a tenant's items from all files, durably."""
         self.bind()
-        for kind in (*REFUSED, *REFUSED.values()):
+        for kind in (*REFUSED, *REFUSED.values(), *self.forbidden_kinds()):
             self.seal(kind)
             for name in self.sealed(kind):
                 if not any(self._try_to_discard(name, tenant) for _ in range(RACES_MAX)):
                     raise self._contended()
         self.sweep(0)
-        sync_path(self.folder)
+        with contextlib.suppress(FileNotFoundError):
+            sync_path(self.folder)
+
+    def remove_if_empty(self) -> None:
+        if os.listdir(self.folder) == [MANIFEST]:
+            _remove(self._path(MANIFEST))
+            try:
+                os.rmdir(self.folder)
+            except FileNotFoundError:
+                pass
+            except OSError:
+                # A writer came between.
+                self.bind()
 
     def sweep(self, age_s: float = TEMPORARY_AGE_MAX_S) -> None:
         """Delete temporary files. Their items are still in the files that they were to replace."""
@@ -327,7 +349,10 @@ class Spool:
         return False
 
     def _names(self) -> list[re.Match[str]]:
-        return [match for name in os.listdir(self.folder) if (match := FILE_NAME.fullmatch(name))]
+        try:
+            return [match for name in os.listdir(self.folder) if (match := FILE_NAME.fullmatch(name))]
+        except FileNotFoundError:
+            return []
 
     def _statuses(self) -> Iterator[tuple[str, os.stat_result]]:
         for name in self._names():
@@ -343,6 +368,15 @@ class Spool:
 
 def kind_of(row: Row) -> Kind:
     return "readings" if type(row[2]) is EncodedReading else "items"
+
+
+def forbidden_kind(kind: Kind, tag: str) -> Kind:
+    """Return the kind that items get when one more key is refused for them."""
+    return "-".join([FORBIDDEN, *[*kind.split("-")[1:], tag][-TAGS_MAX:]])
+
+
+def is_forbidden_to(kind_or_name: str, tag: str) -> bool:
+    return kind_or_name.startswith(FORBIDDEN) and tag in kind_or_name.split(".")[1].split("-")
 
 
 def read_urls(folder: str) -> list[str]:

@@ -18,7 +18,7 @@ from ._log import log
 from ._pass import REFUSED_RETRY_S, Pass
 from ._rescue import Rescue
 from ._rounds import NEVER, Outcome
-from ._rows import Row
+from ._rows import Concern, Row, Topic, topic
 from ._sender import OVERFLOW_SETTLEMENTS_MAX, Batching, Sender
 from ._spool import CLAIM_S, REFUSED, Spool
 from ._transport import Transport, iter_backoffs
@@ -26,6 +26,8 @@ from ._types import DeliveryError, Failure, HeadcountError, RequestError, SpoolE
 
 # The most readings of the spool of which spends know. This bounds memory in an outage.
 INDEXED_READINGS_MAX = 100_000
+# With more topics in the spool, every read waits for it.
+TOPICS_MAX = 100_000
 
 
 class SpoolSender(Sender):
@@ -39,6 +41,8 @@ class SpoolSender(Sender):
         self._added = 0
         # Settlements that the spool could not take. The journal has a copy, if the default spool has space.
         self._overflow: set[Row] = set()
+        # The topics that may be in the spool, each with the latest round that may lack its items. None is any topic.
+        self._topics: dict[Topic | None, int] = {}
         self._refused_due = 0.0
         self._is_recovering = False
 
@@ -84,6 +88,7 @@ class SpoolSender(Sender):
     def _note_added(self, row: Row) -> None:
         with self._lock:
             self._transport.undelivered.add(row, INDEXED_READINGS_MAX)
+            self._topics[topic(row) if len(self._topics) < TOPICS_MAX else None] = self._rounds_begun
             self._added += 1
             self._schedule(self._added)
 
@@ -109,6 +114,9 @@ class SpoolSender(Sender):
     def _has_items(self) -> bool:
         return True
 
+    def _holds(self, concerns: Concern) -> bool:
+        return any(it is None or concerns(it) for it in list(self._topics))
+
     def _discard(self, tenant: str) -> None:
         self._keep_overflow(lambda row: row[0] != tenant)
         with self._spool.explained():
@@ -118,6 +126,9 @@ class SpoolSender(Sender):
         # The next `add` or flush reports a folder that cannot be read.
         with contextlib.suppress(OSError):
             self._is_recovering = not self._closed and bool(self._spool.ages())
+        if self._is_recovering:
+            with self._lock:
+                self._topics[None] = self._rounds_begun
         return self._is_recovering
 
     def _needs_round(self) -> bool:
@@ -151,23 +162,29 @@ class SpoolSender(Sender):
                 else:
                     # Another client of the spool may have got the receipts.
                     self._transport.undelivered.remove_up_to(serial)
+                    if with_refused or not spool.has_refused():
+                        self._forget_topics(this.refused)
             if not self._is_exiting:
                 self.heir.look_now_and_then()
         except HeadcountError as stop:
             error = stop.with_traceback(None)
         except Exception as unforeseen:  # Callers wait for this round, whatever went wrong.
             error = SpoolError(repr(unforeseen))
-        note = ""
+        note = this.note()
         if error:
             note = f"items are not delivered yet, but kept in the spool {spool.folder} and retried: {error}"
             try:
                 spool.sync()
             except OSError as cause:
                 note += f". They may not survive a power failure: {cause}"
-        elif this.refused:
-            note = this.refusal_note()
         is_last = self._closed and not self._overflow
         return Outcome(error, list(this.kept.values()), note, this.refused, NEVER if is_last else due)
+
+    def _forget_topics(self, refused: set[Topic]) -> None:
+        """End a round that has tried every file."""
+        with self._lock:
+            newer = {it: round for it, round in list(self._topics.items()) if round == self._rounds_begun}
+            self._topics = {**dict.fromkeys(refused, 0), **newer}
 
     def _send_overflow(self, rows: list[Row]) -> None:
         """Raise if settlements stay for a retry."""

@@ -101,7 +101,7 @@ class Transport:
             raise ValueError("the API key has characters that no key has")
         self.urls = [endpoint.url for endpoint in self._endpoints]
         by_url = sorted(self._endpoints, key=lambda it: it.url)
-        # What tells this client's items from those of another key.
+        # What tells this client's key from others, in a spool.
         self.credential = key or next((it.userinfo for it in by_url if it.userinfo), "")
         self.timeout = timeout
         self.retry_for = retry_for
@@ -111,7 +111,7 @@ class Transport:
         self.fail_open_warnings = Throttle()
         self._headers = {"Authorization": f"Bearer {key}"} if key else {}
         self._is_tls_given = tls is not None
-        self._tls = tls or httpx.create_ssl_context()
+        self._tls = tls or self._new_tls()
         # Threads share these two without a lock: a race costs one attempt at a worse coordinator.
         self._current = 0
         self._pauses: list[tuple[float, RequestError | None]] = [(0, None)] * len(self.urls)
@@ -176,7 +176,7 @@ class Transport:
                 continue
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
-            if not isinstance(answer := _judge(path, field, outcome), RequestError):
+            if not isinstance(answer := self._answer(path, field, outcome), RequestError):
                 return answer
             if doubt:
                 doubt.note(answer)
@@ -216,7 +216,7 @@ class Transport:
                 continue
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
-            if not isinstance(answer := _judge(path, field, outcome), RequestError):
+            if not isinstance(answer := self._answer(path, field, outcome), RequestError):
                 return answer
             if doubt:
                 doubt.note(answer)
@@ -237,6 +237,16 @@ class Transport:
         for pool in self._async_pools.pop(asyncio.get_running_loop(), ()):
             await pool.aclose()
 
+    def _answer(self, path: str, field: str, outcome: httpx.Response | Exception) -> Json | RequestError:
+        if isinstance(outcome, httpx.Response):
+            self.session.note_service(outcome.headers.get("Headcount-Service", ""), outcome.is_success)
+        return _judge(path, field, outcome)
+
+    def _new_tls(self) -> ssl.SSLContext:
+        """Loading the certificates takes about 40 ms. httpx needs a context for plain HTTP too."""
+        is_needed = any(url.startswith("https:") for url in self.urls)
+        return httpx.create_ssl_context() if is_needed else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+
     def _new_pools(self) -> list[httpx.Client]:
         return [httpx.Client(**it) for it in self._settings(Pool, _addresses.transport)]
 
@@ -247,7 +257,7 @@ class Transport:
     ) -> list[Json]:
         # gevent replaces the class when it patches a worker, and a context from before that cannot wrap its sockets.
         if not self._is_tls_given and not isinstance(self._tls, ssl.SSLContext):
-            self._tls = httpx.create_ssl_context()
+            self._tls = self._new_tls()
         common = {"headers": self._headers, "timeout": self.timeout, "trust_env": False}
         return [
             {**common, "auth": it.auth, "transport": pool(partial(transport, addresses, self._tls, it.proxy))}
@@ -387,7 +397,7 @@ def _judge(path: str, field: str, outcome: httpx.Response | Exception) -> Json |
             return ExpiredError(detail, instant(str(body.get("expired_before"))))
     if status == 404:
         detail = f"{detail.rstrip('.')}. Either the URL is not that of a coordinator, or a proxy hides the path {path}"
-    code = None
+    code = None if is_foreign else body.get("code")
     if path in SPEND_PATHS and not is_foreign and (invalid := body.get("errors")):
         detail, code = invalid[0]["detail"], invalid[0].get("code")
     return RequestError(detail, status, body.get("type"), foreign=is_foreign, code=code)
