@@ -5,6 +5,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { catchUp } from "./catch-up.js";
+import { allBelow, idsOf, readingsBelow, readingsOf, type Concern } from "./concerns.js";
 import { Deadline } from "./deadline.js";
 import { deliver, failuresOf } from "./delivery.js";
 import { DeliveryError, HeadcountError, InexactError, RequestError } from "./errors.js";
@@ -15,7 +16,7 @@ import { amountsOf, decimal, name as meterName } from "./readings.js";
 import { Reservations } from "./reservations.js";
 import { checkIsNoReading, forget } from "./returned.js";
 import { OF_LISTS, route } from "./routes.js";
-import type { Concern, Sender } from "./sender.js";
+import type { Sender } from "./sender.js";
 import type { Written } from "./session.js";
 import { Spend } from "./spends.js";
 import { SpoolSender } from "./spooled.js";
@@ -116,7 +117,7 @@ interface Change extends Written {
 /**
  * A client that batches, retries and fails over.
  *
- * Reads flush first and are exact, or reject with a `DeliveryError`, a `RequestError` or an `InexactError`. Each
+ * Reads include its items and are exact, or reject with a `DeliveryError`, `RequestError` or `InexactError`. Each
  * takes `ReadOptions` in its last argument.
  */
 export class Client {
@@ -291,7 +292,7 @@ export class Client {
     options?: OptionsOrExtra<Extra, Erased>,
   ): Promise<number> {
     const { path, query } = route("/items/{tenant}/count", "/counts", { tenant: encodable(tenant) });
-    const call = beginChecked(is(tenant), options);
+    const call = beginChecked(idsOf([text(tenant)]), options);
     const answer = await this.#read<TenantCount & { counts?: TenantCount[] }>(path, query, call);
     return exact(answer, (answer.counts?.[0] ?? answer).count);
   }
@@ -304,8 +305,7 @@ export class Client {
     const names = tenants.map(encodable);
     if (names.length === 0) return [];
     this.#checkOpen();
-    const asked = new Set(names);
-    const { concerns, deadline, flush } = beginChecked((tenant) => asked.has(tenant), options);
+    const { concerns, deadline, flush } = beginChecked(idsOf(names), options);
     if (flush) await this.#sender.flushForRead(concerns, deadline);
     const parts: Answer<{ counts: TenantCount[] }>[] = [];
     for (const query of countQueries(names)) parts.push(await this.#readFlushed("/counts", query, deadline));
@@ -321,7 +321,7 @@ export class Client {
   ): Promise<Lookup> {
     const names = { tenant: encodable(tenant), id: encodable(id) };
     const { path, query } = route("/items/{tenant}/ids/{id}", "/tenant/item", names);
-    const answer = await this.#read<Lookup>(path, query, beginChecked(is(tenant), options));
+    const answer = await this.#read<Lookup>(path, query, beginChecked(idsOf([text(tenant)]), options));
     return exact(answer, answer);
   }
 
@@ -329,7 +329,7 @@ export class Client {
   async usage(tenant: string, period: UsageQuery & ReadOptions): Promise<Usage> {
     const { path, query } = route("/items/{tenant}/usage", "/tenant/usage", { tenant: encodable(tenant) });
     const params = new URLSearchParams([...query, ...toQuery({ ...period })]);
-    const answer = await this.#read<Warned<Usage>>(path, params, begin(is(tenant), period));
+    const answer = await this.#read<Warned<Usage>>(path, params, begin(idsOf([text(tenant)]), period));
     return exact(answer, { warnings: [], ...answer });
   }
 
@@ -337,7 +337,7 @@ export class Client {
   async cohorts(tenant: string, period: CohortsQuery & ReadOptions): Promise<Cohorts> {
     const { path, query } = route("/items/{tenant}/cohorts", "/tenant/cohorts", { tenant: encodable(tenant) });
     const params = new URLSearchParams([...query, ...toQuery({ ...period })]);
-    const answer = await this.#read<Warned<Cohorts>>(path, params, begin(is(tenant), period));
+    const answer = await this.#read<Warned<Cohorts>>(path, params, begin(idsOf([text(tenant)]), period));
     return exact(answer, { warnings: [], ...answer });
   }
 
@@ -371,7 +371,7 @@ export class Client {
   ): Promise<ReadingLookup> {
     const names = { tenant: encodable(tenant), id: encodable(id) };
     const { path, query } = route("/items/{tenant}/readings/{id}", "/tenant/reading", names);
-    const answer = await this.#read<ReadingLookup>(path, query, beginChecked(is(tenant), options));
+    const answer = await this.#read<ReadingLookup>(path, query, beginChecked(readingsOf(text(tenant)), options));
     return exact(answer, answer);
   }
 
@@ -386,7 +386,7 @@ export class Client {
       if (names.length === 0) throw new RangeError("meter needs a name; without one it would select every reading");
       for (const name of names) query.append("meter", meterName(name));
     }
-    for await (const page of this.#pages<{ readings: ListedReading[] }>(path, query, begin(is(tenant), asked))) {
+    for await (const page of this.#pages<{ readings: ListedReading[] }>(path, query, begin(readingsOf(text(tenant)), asked))) {
       // An entry has no place for them.
       if (page.warnings?.length) this.#transport.warnings.warn(`the service warns: ${page.warnings.join("; ")}`);
       yield* exact(page, page.readings);
@@ -406,7 +406,7 @@ export class Client {
     options?: OptionsOrExtra<Extra, Erased>,
   ): Promise<MeterNames[]> {
     const { path, query } = route("/items/{tenant}/meters", "/tenant/meters", { tenant: encodable(tenant) });
-    const call = beginChecked(is(tenant), options);
+    const call = beginChecked(readingsOf(text(tenant)), options);
     const answer = await this.#read<{ meters: MeterNames[]; truncated?: boolean }>(path, query, call);
     return exact({ exact: answer.exact && !answer.truncated }, answer.meters);
   }
@@ -418,7 +418,7 @@ export class Client {
     const { path, query: named } = route("/items/{tenant}/meters/{meter}", "/tenant/meter", names);
     const query = new URLSearchParams([...named, ...toQuery({ ...period, limit: limitOf(pageSize, asked.top) })]);
     select(query, by, where, of);
-    const call = begin(is(tenant), asked);
+    const call = begin(readingsOf(text(tenant)), asked);
     for await (const usage of joined(meter, query, () => this.#read<Page>(path, query, call))) return usage;
     throw new RequestError("the response is not from Headcount", { status: 200, foreign: true });
   }
@@ -430,7 +430,7 @@ export class Client {
     select(query, by, where, of);
     if (atLeast !== undefined) query.set("at_least", decimal("atLeast", atLeast));
     const path = `/meters/${encodeURIComponent(meterName(meter))}`;
-    const call = begin(hasPrefix(query), asked);
+    const call = begin(readingsBelow(query), asked);
     yield* joined(meter, query, () => this.#read<Page>(path, query, call));
   }
 
@@ -440,7 +440,7 @@ export class Client {
     const query = toQuery(rest);
     select(query, by, where);
     const path = `/meters/${encodeURIComponent(meterName(meter))}/total`;
-    const answer = await this.#read<TotalAnswer>(path, query, begin(hasPrefix(query), asked));
+    const answer = await this.#read<TotalAnswer>(path, query, begin(readingsBelow(query), asked));
     return exact(answer, totalOf(meter, answer));
   }
 
@@ -467,7 +467,7 @@ export class Client {
     options: ReadOptions,
     decode: (row: T, page: Shared) => T,
   ): AsyncGenerator<T, void> {
-    for await (const page of this.#pages<{ tenants: T[] }>(path, query, begin(hasPrefix(query), options))) {
+    for await (const page of this.#pages<{ tenants: T[] }>(path, query, begin(allBelow(query), options))) {
       const rows = page.tenants.map((row) => decode(row, page));
       yield* exact(page, rows);
     }
@@ -573,14 +573,6 @@ function withTokens(given: URLSearchParams, tokens: readonly string[], strong: b
   for (const token of tokens) query.append("after", token);
   if (strong) query.set("consistency", "strong");
   return query;
-}
-
-function hasPrefix(query: URLSearchParams): Concern {
-  return (tenant) => tenant.startsWith(query.get("prefix") ?? "");
-}
-
-function is(tenant: string): Concern {
-  return (other) => other === text(tenant);
 }
 
 /** Returns as many queries as the names need. */

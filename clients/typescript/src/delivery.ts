@@ -40,6 +40,8 @@ interface Mode {
   deadline?: Deadline;
   /** Whether the items are another client's. */
   isInherited?: boolean;
+  /** The only service that may accept the items. */
+  service?: string;
 }
 
 /** A receipt that lacks items. Its sender would pass the sieve's probe too, so it says nothing about one item. */
@@ -79,12 +81,22 @@ export class Sieve {
 
   async #reaches(path: string): Promise<boolean> {
     try {
-      await this.transport.request("POST", `${path}?partial=true`, "accepted", { body: "\n", once: true });
+      await probe(this.transport, path);
       return true;
     } catch (error) {
       return error instanceof RequestError && !error.foreign && !error.retryable;
     }
   }
+}
+
+/** Posts no items, once. */
+export async function probe(transport: Transport, path: string, service?: string, deadline?: Deadline): Promise<void> {
+  const extras = { body: "\n", once: true, deadline, isUrgent: deadline !== undefined };
+  await transport.request("POST", target(path, service), "accepted", extras);
+}
+
+function target(path: string, service: string | undefined): string {
+  return service ? `${path}?partial=true&service=${service}` : `${path}?partial=true`;
 }
 
 /** It never rejects. */
@@ -104,19 +116,18 @@ export async function deliver(transport: Transport, items: Item[], size: number,
           size = Math.floor(batch.length / 2);
           continue;
         }
-        const isForbidden = error.status === 403 && !error.foreign;
         if (mode.sieve && (await mode.sieve.blamesItems(error))) {
           const halves = mode.sieve.halves(batch);
           if (halves.length > 0) {
             groups.push(group.slice(done + batch.length), ...halves);
             break;
           }
-        } else if (error.retryable || (mode.once && !isForbidden && error.status !== 413)) {
+        } else if (error.retryable || (mode.once && !isForbidden(error) && error.status !== 413)) {
           // The other items have waited as long as those that were retried.
           return { refused: refused.flat(), unsent: [group.slice(done), ...groups].flat(), error };
         }
         const half = new Set([...new Set(batch.map((item) => item.tenant))].filter((_, index) => index % 2));
-        if (isForbidden && half.size > 0) groups.push(...partition(batch, (item) => half.has(item.tenant)));
+        if (isForbidden(error) && half.size > 0) groups.push(...partition(batch, (item) => half.has(item.tenant)));
         else {
           refused.push(batch.map((item) => ({ item, error })));
           transport.undelivered.remove(batch);
@@ -131,6 +142,11 @@ export async function deliver(transport: Transport, items: Item[], size: number,
 /** Gives up all that was not acknowledged. */
 export function failuresOf({ refused, unsent, error }: Result): Failure[] {
   return error ? refused.concat(unsent.map((item) => ({ item, error }))) : refused;
+}
+
+/** Whether the key may not post these items. A proxy's 403 is about one item, and not about the key. */
+export function isForbidden(error: RequestError): boolean {
+  return error.status === 403 && !error.foreign;
 }
 
 /** Whether a refused item may be accepted once a key, a proxy or the service's clock is put right. */
@@ -168,7 +184,7 @@ export async function post(transport: Transport, batch: Item[], mode: Mode): Pro
   const extras = { body, held, once, deadline, doubt, isUrgent, hasHalves: !isUrgent && batch.length > 1 };
   let receipt: Receipt;
   try {
-    receipt = await transport.request("POST", `${path}?partial=true`, "accepted", extras);
+    receipt = await transport.request("POST", target(path, mode.service), "accepted", extras);
   } catch (error) {
     // A proxy that refuses a post has not passed it on.
     const isTurnedAway = error instanceof RequestError && error.foreign && isClientError(error.status);

@@ -1,22 +1,25 @@
 // Delivers the default spool: what other clients have left there, and the copies of this client's items.
 //
-// Invariant: no call of the client fails because of these items. What goes wrong is logged.
+// Invariant: no call of the client fails because of these items, and a call waits for them only while the service
+// responds. What goes wrong is logged.
 
 import { Deadline } from "./deadline.js";
-import type { DefaultSpool } from "./default-spool.js";
-import { deliver, line, Sieve } from "./delivery.js";
-import { DeliveryError } from "./errors.js";
+import { serviceOf, type DefaultSpool } from "./default-spool.js";
+import { deliver, line, probe, Sieve, type Result } from "./delivery.js";
+import { DeliveryError, RequestError } from "./errors.js";
 import { log } from "./log.js";
 import { Pass, REFUSED_RETRY_MS } from "./pass.js";
 import { Rounds, type Outcome } from "./rounds.js";
 import { CLAIM_MS, type Spool } from "./spool.js";
-import type { Transport } from "./transport.js";
+import { BACKOFF_MAX_MS, isAstray, type Transport } from "./transport.js";
 import type { Item } from "./types.js";
 
 /** How often a client that delivers looks for items. In a rolling restart, they appear after it was created. */
 const LOOK_MS = 60_000;
 /** The most copies that are known to need no post. Others are posted again, and count once. */
 const DISMISSED_MAX = 200_000;
+/** How long the service may take for the empty post that precedes a folder's items. */
+const PROBE_MAX_MS = 3000;
 
 export class Leftovers extends Rounds {
   /** Settles once the items that the client found at its creation have been tried. */
@@ -24,6 +27,11 @@ export class Leftovers extends Rounds {
   #isStopped = false;
   #nextLook = 0;
   #refusedDue = 0;
+  #running: Promise<Outcome> | undefined;
+  /** Whether the latest round has met an outage. */
+  #isDown = false;
+  /** The folders of other services, or of one that refuses the key. They are retried with the refused items. */
+  readonly #blocked = new Set<string>();
   /** The JSON of items that the client has delivered from memory. */
   readonly #dismissed = new Set<string>();
 
@@ -38,7 +46,12 @@ export class Leftovers extends Rounds {
 
   begin(): void {
     this.#nextLook = performance.now() + LOOK_MS;
-    if (this.exist()) this.firstAttempt = this.drain(new Deadline(), 0);
+    if (this.needsRound()) this.firstAttempt = this.drain();
+  }
+
+  /** Tries the items once, unless a running round finds the service down. */
+  async attempt(): Promise<void> {
+    if (!((await this.#running) && this.#isDown)) await this.drain();
   }
 
   stop(): void {
@@ -64,31 +77,52 @@ export class Leftovers extends Rounds {
   }
 
   protected needsRound(): boolean {
-    return !this.#isStopped && this.exist();
+    return !this.#isStopped && this.spool.found(this.spool.tag).length > 0;
   }
 
   protected needsBackUp(): boolean {
     return false;
   }
 
-  protected async round(isAwaited: boolean): Promise<Outcome> {
+  protected round(isAwaited: boolean): Promise<Outcome> {
+    return (this.#running = this.#sendAll(isAwaited).finally(() => (this.#running = undefined)));
+  }
+
+  /** No outcome has an error, because a flush would wait for the pause that follows one. */
+  async #sendAll(isAwaited: boolean): Promise<Outcome> {
     const withRefused = isAwaited || performance.now() >= this.#refusedDue;
-    if (withRefused) this.#refusedDue = performance.now() + REFUSED_RETRY_MS;
+    if (withRefused) {
+      this.#refusedDue = performance.now() + REFUSED_RETRY_MS;
+      this.#blocked.clear();
+    }
     const outcomes: Outcome[] = [];
-    for (const spool of this.spool.found()) outcomes.push(await this.#send(spool, isAwaited, withRefused));
-    const due = this.#isStopped || this.isExiting ? Infinity : Math.min(...outcomes.map((it) => it.due ?? Infinity));
-    return { ...(outcomes.find(({ error }) => error) ?? outcomes.find(({ note }) => note)), due };
+    this.#isDown = false;
+    for (const spool of this.spool.found(this.spool.tag).filter(({ folder }) => !this.#blocked.has(folder))) {
+      const { error, note, due } = await this.#send(spool, isAwaited, withRefused);
+      this.#isDown = error instanceof RequestError && error.retryable;
+      outcomes.push({ note, due: this.#isDown ? performance.now() + BACKOFF_MAX_MS : error ? Infinity : due });
+      if (this.#isDown) break;
+      if (error) this.#blocked.add(spool.folder);
+    }
+    const isLast = this.#isStopped || this.isExiting;
+    // A client that copies each item would create its folder again at once.
+    if (isLast || !this.ending.isExposed) this.spool.removeEmpty();
+    const dues = [this.#blocked.size > 0 ? this.#refusedDue : Infinity, ...outcomes.map((it) => it.due ?? Infinity)];
+    return { note: outcomes.find(({ note }) => note)?.note, due: isLast ? Infinity : Math.min(...dues) };
   }
 
   async #send(spool: Spool, isAwaited: boolean, withRefused: boolean): Promise<Outcome> {
+    const service = serviceOf(spool);
+    let probed: Promise<RequestError | undefined> | undefined;
     const pass = new Pass(spool, {
+      tag: this.spool.tag,
       select: (items) => this.#select(items),
-      post: (items) =>
-        deliver(this.transport, items, this.batchSize, {
-          once: true,
-          sieve: new Sieve(this.transport),
-          isInherited: true,
-        }),
+      post: async (items): Promise<Result> => {
+        const error = items.length > 0 && (await (probed ??= this.#probe(service)));
+        if (error) return { refused: [], unsent: items, error };
+        const mode = { once: true, sieve: new Sieve(this.transport), isInherited: true, service };
+        return deliver(this.transport, items, this.batchSize, mode);
+      },
       giveUp(failures) {
         if (failures.length > 0) log("error", `from the spool ${spool.folder}, ${new DeliveryError(failures).message}`);
       },
@@ -98,6 +132,18 @@ export class Leftovers extends Rounds {
       return { note: pass.noteOnRefused(), due: pass.hasLeftFiles() ? performance.now() + CLAIM_MS : Infinity };
     } catch (cause) {
       return pass.outcomeAfter(cause);
+    }
+  }
+
+  /** Returns an error if the service is down or another one, or if the key may not write. */
+  async #probe(service: string | undefined): Promise<RequestError | undefined> {
+    try {
+      await probe(this.transport, "/items", service, new Deadline(PROBE_MAX_MS));
+      return undefined;
+    } catch (cause) {
+      if (!(cause instanceof RequestError)) return new RequestError(String(cause), { cause });
+      // A proxy may pass only the paths that the items need.
+      return isAstray(cause) ? undefined : cause;
     }
   }
 

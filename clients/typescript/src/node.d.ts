@@ -41,6 +41,7 @@ declare module "fs" {
   function readFileSync(file: string | number, encoding: "latin1" | "utf8"): string;
   function readdirSync(path: string): string[];
   function renameSync(from: string, to: string): void;
+  function rmdirSync(path: string): void;
   function statSync(path: string): Stats<number>;
   function statSync(path: string, options: { bigint: true; throwIfNoEntry: false }): Stats<bigint> | undefined;
   function unlinkSync(path: string): void;

@@ -2,6 +2,7 @@
 //
 // Invariant: their number is bounded, and once `add` has succeeded, only a verdict on an item or `close` removes it.
 
+import { covers, type Concern } from "./concerns.js";
 import { Deadline } from "./deadline.js";
 import { deliver, Sieve } from "./delivery.js";
 import { DeliveryError, RequestError, type Failure } from "./errors.js";
@@ -65,6 +66,10 @@ export class Queue extends Sender {
 
   protected needsRound(): boolean {
     return this.#size() > 0;
+  }
+
+  protected holds(concerns: Concern): boolean {
+    return this.inMemory().some((item) => covers(concerns, item));
   }
 
   protected inMemory(): Item[] {

@@ -3,6 +3,7 @@
 // Invariant: one round runs at a time, and waiting for a retry keeps the process alive only if a call waits too.
 // In a Cloudflare Worker, a round that has ended with its request is replaced.
 
+import type { Topic } from "./concerns.js";
 import { Deadline } from "./deadline.js";
 import { ending, type Work } from "./ending.js";
 import { RequestError, type Failure, type HeadcountError } from "./errors.js";
@@ -24,8 +25,8 @@ export interface Outcome {
   /** Some of the items that are kept, and a sentence on where and why. */
   readonly kept?: readonly Failure[];
   readonly note?: string;
-  /** The tenants whose items were refused and are kept. */
-  readonly refused?: readonly string[];
+  /** The topics whose answers lack items that were refused and are kept. */
+  readonly refused?: readonly Topic[];
   /** When the next round is due, if nothing is added. */
   readonly due?: number;
 }
@@ -99,6 +100,10 @@ export abstract class Rounds implements Work {
 
   isDelivering(): boolean {
     return this.#running !== undefined || (this.#due <= performance.now() && !this.#isStuck);
+  }
+
+  protected isFailing(): boolean {
+    return this.#errorsInARow > 0;
   }
 
   /** Drops the next round, unless a call waits for it. */

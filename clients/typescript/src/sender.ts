@@ -2,7 +2,8 @@
 //
 // Invariant: an item that was not acknowledged is held, is in a spool, or is thrown or logged with its cause.
 
-import { Deadline, TIMER_MAX_MS } from "./deadline.js";
+import { covers, coversTopic, isMoot, type Concern } from "./concerns.js";
+import { TIMER_MAX_MS, type Deadline } from "./deadline.js";
 import { DefaultSpool } from "./default-spool.js";
 import { mayPassLater } from "./delivery.js";
 import { untilKilled } from "./ending.js";
@@ -11,6 +12,7 @@ import { Leftovers } from "./leftovers.js";
 import { log, Throttle } from "./log.js";
 import { KEPT_LISTED_MAX, Rounds, type Outcome } from "./rounds.js";
 import type { Transport } from "./transport.js";
+import { turnIfOverdue } from "./turns.js";
 import type { ClientOptions, Item, Reading } from "./types.js";
 
 /** Settlements cannot wait for space, so this many may stay in memory beyond a full queue or spool. */
@@ -18,19 +20,14 @@ export const OVERFLOW_SETTLEMENTS_MAX = 100_000;
 /** A loop of `await add()` would otherwise keep the event loop from sending. */
 const ADDS_PER_TURN_MAX = 2500;
 
-/** Whether a read depends on the items of a tenant. */
-export type Concern = (tenant: string) => boolean;
-
-const EVERYTHING: Concern = () => true;
-
 export abstract class Sender extends Rounds {
   readonly batchSize: number;
   protected readonly maxPending: number;
   protected readonly failures: Failure[] = [];
+  protected readonly defaultSpool: DefaultSpool;
   protected readonly leftovers: Leftovers;
   protected isClosed = false;
   readonly #maxAgeMs: number;
-  readonly #defaultSpool: DefaultSpool;
   readonly #backUpLog = new Throttle();
   /** The failures that may pass later, until a caller has collected them. */
   #refused: Failure[] = [];
@@ -48,8 +45,8 @@ export abstract class Sender extends Rounds {
     this.batchSize = batchSize;
     this.#maxAgeMs = Math.min(maxAgeMs, TIMER_MAX_MS);
     this.maxPending = maxPending;
-    this.#defaultSpool = new DefaultSpool(transport.coordinators, options);
-    this.leftovers = new Leftovers(transport, this.#defaultSpool, batchSize, () => this.inMemory());
+    this.defaultSpool = new DefaultSpool(transport, options);
+    this.leftovers = new Leftovers(transport, this.defaultSpool, batchSize, () => this.inMemory());
   }
 
   /** Takes an item at once, so that a flush includes calls that were not awaited. Returns what to await. */
@@ -58,6 +55,8 @@ export abstract class Sender extends Rounds {
   abstract mayKeepItems(): boolean;
   /** Returns false if there is no space even for a settlement. */
   protected abstract storeSettlement(item: Item): boolean;
+  /** Whether items may be waiting on which a read depends. */
+  protected abstract holds(concerns: Concern): boolean;
   /** The undelivered items that are in no spool of the client's own. */
   protected abstract inMemory(): Item[];
   /** Forgets those items, and returns what is left of the last round's outcome without them. */
@@ -73,7 +72,7 @@ export abstract class Sender extends Rounds {
   queueSettlement(item: Reading): void {
     if (this.storeSettlement(item)) return;
     try {
-      this.#defaultSpool.store([item], [], { isDurable: false });
+      this.defaultSpool.store([item], [], { isDurable: false });
     } catch (cause) {
       const error = new RequestError("not sent, because too many settlements are undelivered", { cause });
       this.giveUp([{ item, error }], this.maxPending);
@@ -83,7 +82,7 @@ export abstract class Sender extends Rounds {
   /** Tries everything that a change of a tenant must come after, and leaves the failures to a flush. */
   async drainAll(): Promise<void> {
     await this.drain();
-    await this.leftovers.drain(new Deadline(), 0);
+    await this.leftovers.attempt();
   }
 
   /** Forgets the kept items of a tenant that is erased. */
@@ -92,28 +91,36 @@ export abstract class Sender extends Rounds {
     this.#refused = this.#refused.filter(({ item }) => item.tenant !== tenant);
     this.plan(Infinity);
     await this.discardOwn(tenant);
-    await this.#defaultSpool.discard(tenant);
+    await this.defaultSpool.discard(tenant);
   }
 
   async flushForRead(concerns: Concern, deadline: Deadline): Promise<void> {
     if (deadline.isWithin(0)) throw deadline.error();
-    // One with a deadline may leave without the failures, so they are logged.
-    const error = await this.#collect(concerns, !deadline.isSet, () => this.drain(deadline));
+    const [knownReport, knownParked] = [this.#lastReport, this.#parked];
+    let left: Outcome = {};
+    // Other tenants' items and inherited ones must not make a read miss its deadline.
+    if (this.holds(concerns)) left = await this.drain(deadline);
+    else if (!deadline.isSet && !this.isFailing()) left = await this.drain(deadline, 0);
+    const isLacking = (failure: Failure) => covers(concerns, failure.item) && !isMoot(failure);
+    if (this.failures.some(isLacking)) this.report(isLacking);
+    const givenUp = this.#reportedSince(knownReport).filter(isLacking);
+    const isKept = left.refused?.some((topic) => coversTopic(concerns, topic)) || (left.error && this.holds(concerns));
+    const error = errorOf(givenUp, (this.#parked !== knownParked && this.#parked) || (isKept ? left : {}));
     if (error) throw error;
-    // Inherited items must not make a read miss its deadline.
     if (!deadline.isSet) await this.leftovers.firstAttempt;
   }
 
   async flush(): Promise<void> {
-    const error = (await this.#collect(EVERYTHING, true, () => this.#deliver())) ?? this.transport.conflicts.take();
+    const error = (await this.#collect(() => this.#deliver())) ?? this.transport.conflicts.take();
     await this.ending.letGo();
     if (error) throw error;
   }
 
   async close(): Promise<void> {
     this.isClosed = true;
-    const error = await this.#collect(EVERYTHING, true, async () => this.#park(await this.#deliver()));
+    const error = await this.#collect(async () => this.#park(await this.#deliver()));
     const conflicts = this.transport.conflicts.take();
+    this.defaultSpool.removeEmpty();
     await this.ending.letGo();
     if (error && conflicts) {
       // No later flush could throw them.
@@ -129,7 +136,7 @@ export abstract class Sender extends Rounds {
     const count = items.length + refused.length;
     if (count === 0) return;
     try {
-      const folder = this.#defaultSpool.store(items, refused, { isDurable: isFinal });
+      const folder = this.defaultSpool.store(items, refused, { isDurable: isFinal });
       if (isFinal) log("warn", keptIn(folder, count));
     } catch (error) {
       const fate = isFinal ? "are lost, because the process ends" : "are only in memory, and the process may be killed";
@@ -145,7 +152,7 @@ export abstract class Sender extends Rounds {
   protected protect(item: Item): void {
     if (!this.ending.isExposed) return;
     try {
-      this.#defaultSpool.store([item], [], { isDurable: false });
+      this.defaultSpool.store([item], [], { isDurable: false });
     } catch (error) {
       this.#backUpLog.warn(`items wait only in memory, and are lost if the process ends: ${(error as Error).message}`);
     }
@@ -168,7 +175,7 @@ export abstract class Sender extends Rounds {
     else if (waiting === 1) this.plan(this.ending.isUrgent ? 0 : performance.now() + this.#maxAgeMs);
     // A busy server would otherwise serve until it is killed, and leave its last items in a spool that may die with it.
     if (this.isWorkingInGrace && this.ending.isClosing) return untilKilled();
-    return waiting % ADDS_PER_TURN_MAX === 0 ? new Promise((resolve) => setTimeout(resolve)) : undefined;
+    return waiting % ADDS_PER_TURN_MAX === 0 ? new Promise((resolve) => setTimeout(resolve)) : turnIfOverdue();
   }
 
   /** Hands items to the next flush. */
@@ -182,35 +189,35 @@ export abstract class Sender extends Rounds {
     if (failures.length > 0 && (this.#flushes === 0 || !isListed)) log("error", new DeliveryError(failures).message);
   }
 
-  protected report(): DeliveryError {
-    this.#refused = [];
+  /** Hands failures to a caller. */
+  protected report(isTaken: (failure: Failure) => boolean = () => true): DeliveryError {
+    const all = this.failures.splice(0);
+    for (const failure of all) if (!isTaken(failure)) this.failures.push(failure);
+    this.#refused = this.#refused.filter((failure) => !isTaken(failure));
     this.plan(Infinity);
-    return (this.#lastReport = new DeliveryError(this.failures.splice(0)));
+    return (this.#lastReport = new DeliveryError(all.filter(isTaken)));
   }
 
   async #deliver(): Promise<Outcome> {
     const outcome = await this.drain();
-    if (!outcome.error) await this.leftovers.drain();
+    if (!outcome.error) await this.leftovers.attempt();
     return outcome;
   }
 
   /** Returns what a flush must throw after `deliver`. */
-  async #collect(
-    concerns: Concern,
-    isCollecting: boolean,
-    deliver: () => Promise<Outcome>,
-  ): Promise<DeliveryError | undefined> {
+  async #collect(deliver: () => Promise<Outcome>): Promise<DeliveryError | undefined> {
     const [knownReport, knownParked] = [this.#lastReport, this.#parked];
-    this.#flushes += Number(isCollecting);
+    this.#flushes++;
     const outcome = await deliver();
-    this.#flushes -= Number(isCollecting);
+    this.#flushes--;
     if (this.failures.length > 0) this.report();
-    // Also if a concurrent call has collected the failures, or has closed the client: the items may be this caller's.
-    const givenUp = this.#lastReport === knownReport ? undefined : this.#lastReport;
-    const { error, kept = [], note = "", refused = [] } = (this.#parked !== knownParked && this.#parked) || outcome;
-    if (!error && !refused.some(concerns)) return givenUp;
-    const message = givenUp ? `${note}. Given up: ${givenUp.message}` : note;
-    return new KeptError([...(givenUp?.failures ?? []), ...kept], message);
+    // Also if a concurrent call has closed the client: the items may be this caller's.
+    return errorOf(this.#reportedSince(knownReport), (this.#parked !== knownParked && this.#parked) || outcome);
+  }
+
+  /** A concurrent call may have collected this caller's failures. */
+  #reportedSince(known: DeliveryError | undefined): readonly Failure[] {
+    return this.#lastReport === known ? [] : (this.#lastReport?.failures ?? []);
   }
 
   /** Moves what is in memory to the default spool, or else hands it to the caller of `close`. */
@@ -225,7 +232,7 @@ export abstract class Sender extends Rounds {
     const itemsOf = (failures: Failure[]) => failures.map(({ item }) => item);
     const count = unsent.length + refused.length;
     try {
-      const folder = this.#defaultSpool.store(itemsOf(unsent), itemsOf(refused), { isDurable: true });
+      const folder = this.defaultSpool.store(itemsOf(unsent), itemsOf(refused), { isDurable: true });
       const spooled = new Set(refused);
       for (const failure of this.failures.splice(0)) if (!spooled.has(failure)) this.failures.push(failure);
       const note = [`${keptIn(folder, count)}: ${first.error.message}`, ...(rest.note ? [rest.note] : [])].join(". ");
@@ -244,5 +251,10 @@ export abstract class Sender extends Rounds {
 }
 
 function keptIn(folder: string, count: number): string {
-  return `${String(count)} item(s) not delivered, but kept in ${folder} for the next client with the same URL and key`;
+  return `${String(count)} item(s) not delivered, but kept in ${folder} for the next client of this service`;
+}
+
+function errorOf(givenUp: readonly Failure[], { kept = [], note }: Outcome): DeliveryError | undefined {
+  const error = givenUp.length > 0 ? new DeliveryError([...givenUp]) : undefined;
+  return note ? new KeptError([...givenUp, ...kept], error ? `${note}. Given up: ${error.message}` : note) : error;
 }

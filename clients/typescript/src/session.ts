@@ -8,7 +8,7 @@ export interface Written {
 }
 
 /**
- * What a read must ask for to include all writes of a client.
+ * What a client knows of its service: its id, and what a read must ask for to include all writes of the client.
  *
  * Tokens are opaque. One is dropped only for those that the service has merged it into, or once reads are strong.
  */
@@ -16,6 +16,14 @@ export class Session {
   /** The latest is last. */
   tokens: readonly string[] = [];
   needsStrong = false;
+  /** The service for which undelivered items are spooled. */
+  service: string | undefined;
+
+  /** Takes the id in a response. A stranger that refuses the client during an outage must not inherit its items. */
+  noteService({ ok, headers }: Response): void {
+    const id = headers.get("Headcount-Service") ?? "";
+    if ((ok || !this.service) && /^[0-9a-f]{32}$/.test(id)) this.service = id;
+  }
 
   /** The tokens that a write asks to have merged with its own. */
   held(): readonly string[] {

@@ -30,11 +30,16 @@ const RACES_MAX = 100;
 export const CLAIM_MS = 5000;
 /** The age at which a temporary file is taken for that of a dead process. */
 const TEMPORARY_AGE_MAX_MS = 60_000;
+/** The kind of the items that are forbidden to some keys begins with this. The tags of those keys follow. */
+const FORBIDDEN = "refused.for";
+/** The most keys that such a kind names. */
+const TAGS_MAX = 8;
 /** The kind, and unless the file is open, the Unix milliseconds at which it was named and by whom. */
-const FILE_NAME = /^(items|readings|refused|refused\.readings|temporary)\.(?:open|(\d+)-([0-9a-f]+)-\d+)$/;
+const FILE_NAME =
+  /^(items|readings|refused(?:\.readings|\.for(?:-[0-9a-f]{8})+)?|temporary)\.(?:open|(\d+)-([0-9a-f]+)-\d+)$/;
 const STICKY = 0o1000;
 
-export type Kind = "items" | "readings" | "refused" | "refused.readings" | "temporary";
+export type Kind = string;
 
 /**
  * The kinds that are added to, each with that of its refused records. Readings have files of their own, which a client
@@ -196,8 +201,14 @@ export class Spool {
       .map(([name]) => name);
   }
 
-  hasRecords(): boolean {
-    return this.#statuses().some(({ name, size }) => size > 0 && !name.startsWith("temporary"));
+  /** With the tag of a key, only records that this key may try. */
+  hasRecords(tag?: string): boolean {
+    const counts = (name: string) => !name.startsWith("temporary") && !(tag && isForbiddenTo(name, tag));
+    return this.#statuses().some(({ name, size }) => size > 0 && counts(name));
+  }
+
+  forbiddenKinds(): Kind[] {
+    return [...new Set(this.#names().flatMap(([, kind = ""]) => (kind.startsWith(FORBIDDEN) ? [kind] : [])))];
   }
 
   hasRefused(): boolean {
@@ -215,12 +226,13 @@ export class Spool {
   }
 
   /** A file that another client has deleted reads as empty. */
-  read(name: string): Content {
+  read(name: string, bytesMax = Infinity): Content {
     const fd = attempt(["ENOENT"], fs.openSync, this.#path(name), "r");
     if (fd === undefined) return { name, items: [], damaged: 0, inode: 0n, size: 0 };
     try {
       const data = fs.readFileSync(fd, "latin1");
-      return { name, ...decode(data), inode: fs.fstatSync(fd, { bigint: true }).ino, size: data.length };
+      const inode = fs.fstatSync(fd, { bigint: true }).ino;
+      return { name, ...decode(data.slice(0, bytesMax)), inode, size: data.length };
     } finally {
       fs.closeSync(fd);
     }
@@ -257,11 +269,24 @@ export class Spool {
   async discard(tenant: string): Promise<void> {
     try {
       this.bind();
-      for (const kind of [...REFUSED.keys(), ...REFUSED.values()]) await this.#discardOfKind(kind, tenant);
+      const kinds = [...REFUSED.keys(), ...REFUSED.values(), ...this.forbiddenKinds()];
+      for (const kind of kinds) await this.#discardOfKind(kind, tenant);
       this.sweep(0);
       await sync(this.folder);
     } catch (error) {
       throw this.explain(error);
+    }
+  }
+
+  removeIfEmpty(): void {
+    this.release();
+    if (fs.readdirSync(this.folder).join() !== MANIFEST) return;
+    remove(this.#path(MANIFEST));
+    try {
+      attempt(["ENOENT"], fs.rmdirSync, this.folder);
+    } catch {
+      // A writer came between.
+      this.bind();
     }
   }
 
@@ -374,8 +399,7 @@ export class Spool {
   }
 
   #names(): RegExpExecArray[] {
-    return fs
-      .readdirSync(this.folder)
+    return listFolder(this.folder)
       .map((name) => FILE_NAME.exec(name))
       .filter((match) => match !== null);
   }
@@ -394,6 +418,25 @@ export class Spool {
   #path(name: string): string {
     return `${this.folder}/${name}`;
   }
+}
+
+/** The kind that items get when one more key is refused for them. */
+export function forbiddenKind(kind: Kind, tag: string): Kind {
+  return [FORBIDDEN, ...[...kind.split("-").slice(1), tag].slice(-TAGS_MAX)].join("-");
+}
+
+export function isForbiddenTo(kindOrName: string, tag: string): boolean {
+  return kindOrName.startsWith(FORBIDDEN) && (kindOrName.split(".")[1] ?? "").split("-").includes(tag);
+}
+
+/** Whether a folder is a spool of these sorted URLs. */
+export function belongsTo(folder: string, urls: readonly string[]): boolean {
+  const text = attempt(["ENOENT", "EACCES"], fs.readFileSync, `${folder}/${MANIFEST}`, "utf8");
+  return String(parseManifest(text ?? "").urls) === String(urls);
+}
+
+export function listFolder(path: string): string[] {
+  return attempt(["ENOENT", "ENOTDIR"], fs.readdirSync, path) ?? [];
 }
 
 /** Creates a folder and its missing parents. With `recursive`, Node.js never returns for a path below /proc. */

@@ -2,6 +2,7 @@
 //
 // Invariant: an item is in the spool when `add` returns. Only a settlement that does not fit is in memory alone.
 
+import { coversTopic, topicOf, type Concern, type Topic } from "./concerns.js";
 import { deliver, Sieve } from "./delivery.js";
 import { Throttle } from "./log.js";
 import { Pass, REFUSED_RETRY_MS } from "./pass.js";
@@ -13,12 +14,17 @@ import type { ClientOptions, Item } from "./types.js";
 
 /** The most readings of the spool of which spends know. This bounds memory in an outage. */
 const INDEXED_READINGS_MAX = 100_000;
+/** With more topics in the spool, every read waits for it. */
+const TOPICS_MAX = 100_000;
 
 export class SpoolSender extends Sender {
   readonly #spool: Spool;
   /** Settlements that the spool could not take. */
   readonly #overflow = new Set<Item>();
   readonly #overflowLog = new Throttle();
+  /** The topics that may be in the spool, each with the latest round that may lack its items. Undefined is any. */
+  readonly #topics = new Map<Topic | undefined, number>();
+  #round = 0;
   #added = 0;
   #refusedDue = 0;
   #isRecovering = false;
@@ -32,7 +38,9 @@ export class SpoolSender extends Sender {
     } catch {
       // The next `add` or flush reports a folder that cannot be read.
     }
-    if (this.#isRecovering) this.plan(0);
+    if (!this.#isRecovering) return;
+    this.#topics.set(undefined, 0);
+    this.plan(0);
   }
 
   add(item: Item): Promise<unknown> | undefined {
@@ -70,6 +78,10 @@ export class SpoolSender extends Sender {
     return this.#overflow.size > 0 || super.needsBackUp();
   }
 
+  protected holds(concerns: Concern): boolean {
+    return [...this.#topics.keys()].some((topic) => topic === undefined || coversTopic(concerns, topic));
+  }
+
   protected inMemory(): Item[] {
     return [...this.#overflow];
   }
@@ -81,7 +93,9 @@ export class SpoolSender extends Sender {
 
   protected async round(isAwaited: boolean): Promise<Outcome> {
     this.#added = 0;
+    this.#round++;
     const pass = new Pass(this.#spool, {
+      tag: this.defaultSpool.tag,
       post: (items) => deliver(this.transport, items, this.batchSize, { once: true, sieve: new Sieve(this.transport) }),
       giveUp: (failures) => {
         this.giveUp(failures, this.maxPending);
@@ -99,11 +113,12 @@ export class SpoolSender extends Sender {
     }
     const isLast = this.isClosed || this.isExiting;
     const due = isLast && !this.ending.isDying ? Infinity : left.due;
-    return { ...left, due, kept: [...pass.kept.values()], refused: [...pass.refused.keys()] };
+    return { ...left, due, kept: [...pass.kept.values()], refused: [...pass.refused] };
   }
 
   #noteAdded(item: Item): Promise<unknown> | undefined {
     this.transport.undelivered.add(item, INDEXED_READINGS_MAX);
+    this.#topics.set(this.#topics.size < TOPICS_MAX ? topicOf(item) : undefined, this.#round);
     return this.schedule(++this.#added);
   }
 
@@ -131,6 +146,14 @@ export class SpoolSender extends Sender {
     const due = hasLeftFiles ? performance.now() + CLAIM_MS : Infinity;
     // Another client of the spool may have got the receipts.
     if (!hasLeftFiles) this.transport.undelivered.removeUpTo(serial);
-    return this.#spool.hasRefused() ? Math.min(due, this.#refusedDue) : due;
+    const hasRefused = this.#spool.hasRefused();
+    if (!hasLeftFiles && (withRefused || !hasRefused)) this.#forgetTopics(pass.refused);
+    return hasRefused ? Math.min(due, this.#refusedDue) : due;
+  }
+
+  /** Ends a round that has tried every file. */
+  #forgetTopics(refused: ReadonlySet<Topic>): void {
+    for (const [topic, round] of this.#topics) if (round < this.#round) this.#topics.delete(topic);
+    for (const topic of refused) if (!this.#topics.has(topic)) this.#topics.set(topic, 0);
   }
 }

@@ -15,7 +15,7 @@ import type { ClientOptions } from "./types.js";
 import { UndeliveredReadings } from "./undelivered.js";
 
 const BACKOFF_MIN_MS = 50;
-const BACKOFF_MAX_MS = 2000;
+export const BACKOFF_MAX_MS = 2000;
 /** A longer `Retry-After`, such as that of a proxy's maintenance page, counts as this. */
 const RETRY_AFTER_MAX_MS = 10_000;
 const PROBLEM_PREFIX = "urn:headcount:problem:";
@@ -64,6 +64,7 @@ export interface Doubt {
 interface Problem {
   detail?: string;
   type?: string;
+  code?: string;
   expired_before?: unknown;
   errors?: { detail: string; code?: string }[];
 }
@@ -276,6 +277,7 @@ export class Transport {
       const init: RequestInit = { ...request, ...options, redirect: "manual", signal: timeout.signal };
       const response = await (this.#fetch ?? fetch)(node.url + path, init);
       const { status } = response;
+      this.session.noteService(response);
       if (isClientError(status)) doubt.rejections++;
       const answer = parse(await response.text());
       node.isSilent = false;
@@ -297,8 +299,9 @@ export class Transport {
       if (status === 410 && answer?.type === EXPIRED && typeof answer.expired_before === "string") {
         return { error: new ExpiredError(message, answer.expired_before), retryAfterMs: 0 };
       }
+      const code = foreign ? undefined : (invalid ?? answer)?.code;
       return {
-        error: new RequestError(message, { status, type: answer?.type, foreign, code: invalid?.code }),
+        error: new RequestError(message, { status, type: answer?.type, foreign, code }),
         retryAfterMs: Math.min(retryAfter(response.headers.get("Retry-After") ?? ""), RETRY_AFTER_MAX_MS),
       };
     } catch (cause) {
