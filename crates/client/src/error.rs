@@ -118,6 +118,10 @@ pub enum RefusalCode {
     PasswordSent,
     /// The read has too many events.
     ScanTooLarge,
+    /// The API key has the scope, but is not for a tenant.
+    TenantForbidden,
+    /// The item's tenant is erased.
+    TenantErased,
     /// The period begins before this horizon (RFC 3339, UTC).
     ExpiredBefore(String),
 }
@@ -149,6 +153,18 @@ impl ClientError {
             }
             _ => matches!(self, Self::Redirected { .. } | Self::Unexpected(_)),
         }
+    }
+
+    /// Whether an item was refused for a tenant whose items no answer to this key includes.
+    pub(crate) fn is_moot(&self) -> bool {
+        use RefusalCode::{TenantErased, TenantForbidden};
+        matches!(
+            self,
+            Self::Refused {
+                code: TenantErased | TenantForbidden,
+                ..
+            }
+        )
     }
 
     /// Whether a post was too large (413) or too slow (408). A post of several items is then split
@@ -194,7 +210,7 @@ impl ClientError {
         if let Self::Refused {
             status,
             detail,
-            code: RefusalCode::Other | RefusalCode::Foreign,
+            code: RefusalCode::Other | RefusalCode::Foreign | RefusalCode::TenantForbidden,
             ..
         } = &mut self
         {
@@ -240,8 +256,24 @@ struct Problem {
 
 #[derive(Deserialize)]
 pub(super) struct ItemError {
-    index: usize,
+    pub index: usize,
     detail: String,
+    #[serde(default)]
+    code: String,
+}
+
+impl From<ItemError> for ClientError {
+    fn from(error: ItemError) -> Self {
+        Self::Refused {
+            status: 422,
+            detail: error.detail,
+            item_errors: Vec::new(),
+            code: match error.code.as_str() {
+                "tenant-erased" => RefusalCode::TenantErased,
+                _ => RefusalCode::Other,
+            },
+        }
+    }
 }
 
 pub(super) fn no_answer(error: &reqwest::Error) -> ClientError {
@@ -289,6 +321,7 @@ pub(super) fn refusal(status: u16, reason: &str, headers: &HeaderMap, body: &[u8
         ),
         _ if is_foreign => (RefusalCode::Foreign, detail + FOREIGN),
         _ if problem.code == PASSWORD_SENT => (RefusalCode::PasswordSent, detail),
+        _ if problem.code == "tenant-forbidden" => (RefusalCode::TenantForbidden, detail),
         _ => (RefusalCode::Other, detail),
     };
     ClientError::Refused {

@@ -30,8 +30,8 @@ mod void_lookups;
 mod wrong_protocol;
 
 pub use batching::{
-    Client, Conflict, Count, DeliveryError, DeliveryErrorKind, Failure, Item, Lookup, MeterPages,
-    MeterValue, Options, Pages, ReadError, ReadingLookup, ReadingPages, Reservation,
+    Client, Conflict, Count, DeliveryError, DeliveryErrorKind, FailedItem, Failure, Item, Lookup,
+    MeterPages, MeterValue, Options, Pages, ReadError, ReadingLookup, ReadingPages, Reservation,
     ReserveOutcome, UnnotedError,
 };
 pub use cohorts::{Cohort, TenantCohorts};

@@ -424,7 +424,7 @@ pub(super) fn endpoint(base: &Url, path: &str) -> Result<Url, ClientError> {
 pub(super) struct Answer {
     path: String,
     pub status: StatusCode,
-    headers: HeaderMap,
+    pub headers: HeaderMap,
     pub body: bytes::Bytes,
     adds_remedy: bool,
 }

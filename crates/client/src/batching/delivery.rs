@@ -11,8 +11,8 @@ use reqwest::header::CONTENT_TYPE;
 use serde::Deserialize;
 
 use super::transport::Transport;
-use super::types::{Conflict, Entry, Failure, Kind, invalid};
-use crate::error::{ClientError, ItemError, by_index};
+use super::types::{Conflict, Entry, Failure, Kind};
+use crate::error::{ClientError, ItemError};
 
 /// The default limit of nginx.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
@@ -92,14 +92,14 @@ impl Outcome {
         receipt: Receipt,
         may_count: bool,
     ) -> Result<(), ClientError> {
-        let mut errors = BTreeMap::from_iter(by_index(receipt.errors));
+        let mut errors = BTreeMap::from_iter(receipt.errors.into_iter().map(|it| (it.index, it)));
         errors.retain(|index, _| *index < batch.len());
         if receipt.accepted != batch.len() - errors.len() {
             let why = "it does not account for every item";
             return Err(ClientError::Unexpected(why.to_owned()));
         }
         for (index, why) in errors {
-            self.refuse(batch[index], invalid(why));
+            self.refuse(batch[index], why.into());
         }
         for ListedConflict { index, code } in receipt.conflicts {
             // A correction may have counted at an earlier attempt, and have been replaced since.
@@ -201,19 +201,25 @@ fn halve_tenants<'a>(batch: &[&'a Entry]) -> Option<[Vec<&'a Entry>; 2]> {
 /// Whether a post without items reaches the service. If so, a proxy has refused the last post for
 /// its items, as a firewall does with `<script>`.
 async fn is_reached(transport: &Transport) -> bool {
-    let probe = transport
-        .request_until(
-            ClientError::is_retryable,
-            &mut false,
-            &path(Action::Add, Kind::Item),
-            |http, url| {
-                let request = http.post(url).header(CONTENT_TYPE, "application/x-ndjson");
-                request.body("\n").timeout(transport.options.timeout)
-            },
-        )
-        .await;
-    let answer: Result<Receipt, _> = probe;
+    let answer = post_nothing(transport, ClientError::is_retryable).await;
     !answer.is_err_and(|error| error.is_foreign() || error.is_retryable())
+}
+
+/// Fails if the service is down or another one, or if the key may not write.
+pub(super) async fn probe(transport: &Transport) -> Result<(), ClientError> {
+    post_nothing(transport, |_| false).await
+}
+
+async fn post_nothing(
+    transport: &Transport,
+    is_final: impl Fn(&ClientError) -> bool,
+) -> Result<(), ClientError> {
+    let (path, mut may_count) = (path(transport, Action::Add, Kind::Item), false);
+    let posted = transport.request_until(is_final, &mut may_count, &path, |http, url| {
+        let request = http.post(url).header(CONTENT_TYPE, "application/x-ndjson");
+        request.body("\n").timeout(transport.options.timeout)
+    });
+    posted.await.map(|_: Receipt| ())
 }
 
 /// Encodes as many leading items as fit into one body. Returns the body and those items.
@@ -232,7 +238,7 @@ fn encode<'a, 'b>(items: &'a [&'b Entry]) -> (Bytes, &'a [&'b Entry]) {
     (body.into(), items)
 }
 
-fn path(action: Action, kind: Kind) -> String {
+fn path(transport: &Transport, action: Action, kind: Kind) -> String {
     let post = match (action, kind) {
         (Action::Add, Kind::Item) => PostKind::Items,
         (Action::Add, Kind::Event) => PostKind::Events,
@@ -240,7 +246,11 @@ fn path(action: Action, kind: Kind) -> String {
         (Action::Void, _) => PostKind::Voids,
         (Action::VoidReadings, _) => PostKind::ReadingVoids,
     };
-    format!("{}?partial=true", post.path().trim_start_matches('/'))
+    let path = post.path().trim_start_matches('/');
+    match &transport.only_service {
+        Some(id) => format!("{path}?partial=true&service={id}"),
+        None => format!("{path}?partial=true"),
+    }
 }
 
 async fn post(
@@ -251,7 +261,7 @@ async fn post(
     may_count: &mut bool,
 ) -> Result<Receipt, ClientError> {
     let (path, held) = (
-        path(action, batch[0].kind()),
+        path(transport, action, batch[0].kind()),
         transport.session.lock().held(),
     );
     let is_halved = |error: &ClientError| error.asks_for_halves() && batch.len() > 1;

@@ -1,15 +1,29 @@
 //! Delivers what earlier clients have left in the default spool.
 //!
 //! Invariant: a file is deleted only after each of its items is acknowledged, is invalid, or is in
-//! another file. Leftovers never fail a call of this client.
+//! another file. Leftovers never fail a call of this client, and delay one only while the service
+//! responds.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use super::delivery::{Action, deliver};
-use super::spool::{Shelf, Spool, Taken, take};
+use tokio::time::{sleep, timeout};
+
+use super::delivery::{Action, Outcome, deliver, probe};
+use super::spool::{Spool, service_of};
+use super::spool_files::{self, Taken, append, remove_if_empty, take};
 use super::transport::Transport;
+use super::types::Entry;
 use super::warnings::log;
+use crate::error::ClientError;
+
+/// How long the service may take for the empty post that precedes a folder's items.
+const PROBE_MAX: Duration = Duration::from_secs(3);
+
+/// The pause after a post that the key's rate limit has refused.
+const RATE_LIMIT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Tries each file once, except for those that `is_own`. Returns whether the service has answered
 /// for all of them.
@@ -18,33 +32,83 @@ pub(super) async fn deliver_leftovers(
     spool: &Spool,
     is_own: impl Fn(&Path) -> bool,
 ) -> bool {
-    for path in spool.files().iter().filter(|path| !is_own(path)) {
-        match deliver_file(transport, spool, path).await {
-            Ok(true) => {}
-            Ok(false) => return false,
-            Err(error) => log(format_args!("cannot use {}: {error}", path.display())),
+    let mut is_done = true;
+    for folder in spool.folders() {
+        let mut files = spool_files::list(&folder);
+        files.retain(|file| !is_own(file) && !spool_files::is_forbidden_to(file, spool.tag()));
+        let once = transport.for_leftovers(service_of(&folder));
+        let delivered = deliver_files(&once, spool, &files).await;
+        remove_if_empty(&folder);
+        if let Err(error) = delivered {
+            let folder = folder.display();
+            (transport.warnings.outage).log(format_args!("items stay in {folder}: {error}"));
+            if error.is_retryable() {
+                return false;
+            }
+            is_done = false;
         }
     }
-    true
+    is_done
 }
 
-async fn deliver_file(transport: &Transport, spool: &Spool, path: &Path) -> io::Result<bool> {
-    let Some(taken) = take(path)? else {
-        return Ok(true);
-    };
-    let outcome = deliver(transport, Action::Add, &taken.entries).await;
-    let folder = path.parent().unwrap_or(path).display();
-    if let Some((error, _)) = &outcome.unsent {
-        (transport.warnings.outage).log(format_args!("items stay in {folder}: {error}"));
-        return Ok(false);
+async fn deliver_files(
+    transport: &Transport,
+    spool: &Spool,
+    files: &[PathBuf],
+) -> Result<(), ClientError> {
+    if files.is_empty() {
+        return Ok(());
     }
-    let kept = outcome.refused.iter().filter(|it| it.may_pass_later());
-    let kept = Vec::from_iter(kept.map(|refusal| &refusal.entry));
-    if !kept.is_empty() {
-        spool.write(Shelf::Refused, &kept)?;
+    match timeout(PROBE_MAX, probe(transport)).await {
+        Err(_) => return Err(ClientError::NoAnswer("timed out".to_owned())),
+        // A proxy may pass only the paths that the items need.
+        Ok(Err(error)) if !error.is_foreign() => return Err(error),
+        Ok(_) => {}
     }
+    for path in files {
+        let unusable = |error| log(format_args!("cannot use {}: {error}", path.display()));
+        if let Ok(Some(taken)) = take(path).map_err(unusable) {
+            let outcome = deliver_at_rate(transport, &taken.entries).await?;
+            settle(spool, &taken, &outcome).unwrap_or_else(unusable);
+        }
+    }
+    Ok(())
+}
+
+/// Waits only for a rate limit, at which a file could never be delivered in one attempt.
+async fn deliver_at_rate(transport: &Transport, entries: &[Entry]) -> Result<Outcome, ClientError> {
+    let mut outcome = deliver(transport, Action::Add, entries).await;
+    while let Some((error, unsent)) = outcome.unsent.take() {
+        if !matches!(error, ClientError::Unavailable { status: 429, .. }) {
+            return Err(error);
+        }
+        sleep(RATE_LIMIT_PAUSE).await;
+        let rest = deliver(transport, Action::Add, &unsent).await;
+        outcome.refused.extend(rest.refused);
+        outcome.spooled_conflicts += rest.spooled_conflicts;
+        outcome.unsent = rest.unsent;
+    }
+    Ok(outcome)
+}
+
+/// Sets aside the items that may pass later, and deletes their file.
+fn settle(spool: &Spool, taken: &Taken, outcome: &Outcome) -> io::Result<()> {
+    let mut aside = BTreeMap::<_, Vec<_>>::new();
+    for refusal in outcome.refused.iter().filter(|it| it.may_pass_later()) {
+        let kind = if refusal.error.is_foreign() {
+            spool_files::refused_kind(&refusal.entry).to_owned()
+        } else {
+            spool_files::forbidden_kind(&taken.kind, spool.tag())
+        };
+        aside.entry(kind).or_default().push(&refusal.entry);
+    }
+    for (kind, entries) in &aside {
+        append(&taken.folder, kind, entries)?;
+    }
+    let folder = taken.folder.display();
     if let Some(first) = outcome.refused.first() {
-        let (refused, kept, error) = (outcome.refused.len(), kept.len(), &first.error);
+        let (refused, error) = (outcome.refused.len(), &first.error);
+        let kept: usize = aside.values().map(Vec::len).sum();
         log(format_args!(
             "{refused} item(s) of {folder} were refused, of which {kept} stay: {error}"
         ));
@@ -55,32 +119,23 @@ async fn deliver_file(transport: &Transport, spool: &Spool, path: &Path) -> io::
             "{conflicts} reading(s) of {folder} conflict with stored readings"
         ));
     }
-    delete(&taken).map(|()| true)
+    taken.delete()
 }
 
-/// Takes a tenant's items out of all files that no live client holds.
-pub(super) fn discard(spool: &Spool, tenant: &str) -> io::Result<()> {
-    for path in spool.files() {
-        let Some(taken) = take(&path)? else { continue };
-        let others = Vec::from_iter(taken.entries.iter().filter(|it| it.tenant() != tenant));
-        if others.len() < taken.entries.len() {
-            spool.write(taken.shelf, &others)?;
-            delete(&taken)?;
+/// Takes a tenant's items out of all files that `service` may get, and that no live client holds.
+pub(super) fn discard(spool: &Spool, service: Option<&str>, tenant: &str) -> io::Result<()> {
+    let mut folders = spool.folders();
+    folders.retain(|folder| service_of(folder).is_none_or(|its| Some(its) == service));
+    for folder in folders {
+        for path in spool_files::list(&folder) {
+            let Some(taken) = take(&path)? else { continue };
+            let others = Vec::from_iter(taken.entries.iter().filter(|it| it.tenant() != tenant));
+            if others.len() < taken.entries.len() {
+                append(&folder, &taken.kind, &others)?;
+                taken.delete()?;
+            }
         }
+        remove_if_empty(&folder);
     }
     Ok(())
-}
-
-fn delete(taken: &Taken) -> io::Result<()> {
-    if taken.damaged > 0 {
-        let (damaged, path) = (taken.damaged, taken.path.display());
-        log(format_args!(
-            "skipped {damaged} damaged record(s) in {path}"
-        ));
-    }
-    match std::fs::remove_file(&taken.path) {
-        // Another client has taken the file meanwhile.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
 }

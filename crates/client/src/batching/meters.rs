@@ -1,4 +1,4 @@
-//! The reads of meters of the batching client. Each flushes first.
+//! The reads of meters of the batching client.
 //!
 //! Invariant: `Ok` is exact, and a tenant comes once, with all its groups.
 
@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Client;
+use super::concern::Concern;
 use super::reads::{decode, exact, within};
 use super::types::ReadError;
 use crate::error::ClientError;
@@ -56,7 +57,8 @@ impl Client {
         id: &str,
     ) -> Result<ReadingLookup, ReadError<ReadingLookup>> {
         let route = Route::reading(tenant, id)?;
-        exact(&self.read(&route.target, Query::new()).await?, decode)
+        let answer = self.read(Concern::Readings(tenant), &route.target, Query::new());
+        exact(&answer.await?, decode)
     }
 
     /// Returns the meters of a tenant, with the names of their dimensions.
@@ -68,7 +70,8 @@ impl Client {
         tenant: &str,
     ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
         let route = Route::meters(tenant)?;
-        let answer = self.read(&route.target, Query::new()).await?;
+        let concern = Concern::Readings(tenant);
+        let answer = self.read(concern, &route.target, Query::new()).await?;
         let Meters { meters } = decode(&answer)?;
         if answer["exact"] == true && answer["truncated"] != true {
             Ok(meters)
@@ -135,7 +138,8 @@ impl Client {
         params: &MeterParams,
     ) -> Result<MeterTotal, ReadError<MeterTotal>> {
         let (target, query) = params.total_target(prefix)?;
-        let total = params.total(&self.read(&target, query).await?)?;
+        let answer = self.read(Concern::ReadingsBelow(prefix), &target, query);
+        let total = params.total(&answer.await?)?;
         if total.exact {
             Ok(total)
         } else {
@@ -207,7 +211,11 @@ impl MeterPages {
         while !self.is_done {
             let cursor = self.cursor.as_deref();
             let (target, query) = self.params.target(&self.tenants, cursor)?;
-            let answer = self.client.read(&target, query).await?;
+            let concern = match &self.tenants {
+                MeterTenants::One(tenant) => Concern::Readings(tenant),
+                MeterTenants::All { prefix, .. } => Concern::ReadingsBelow(prefix),
+            };
+            let answer = self.client.read(concern, &target, query).await?;
             let page = self.params.page(&self.tenants, cursor, decode(&answer)?)?;
             page.check_after(self.open.as_ref().map(|open| open.tenant.as_str()))?;
             self.params.keep_period_of(&page);

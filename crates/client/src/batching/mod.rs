@@ -8,6 +8,7 @@
     reason = "an inexact answer is as large as an exact one"
 )]
 
+mod concern;
 mod delivery;
 mod leftovers;
 mod meters;
@@ -20,6 +21,7 @@ mod sender;
 mod session;
 mod spend;
 mod spool;
+mod spool_files;
 mod taking_back;
 mod transport;
 mod types;
@@ -33,7 +35,9 @@ pub use meters::{MeterPages, MeterValue, ReadingLookup};
 pub use reading_list::ReadingPages;
 pub use reads::{Count, Lookup, Pages};
 pub use reservation::{Reservation, ReserveOutcome, UnnotedError};
-pub use types::{Conflict, DeliveryError, DeliveryErrorKind, Failure, Item, Options, ReadError};
+pub use types::{
+    Conflict, DeliveryError, DeliveryErrorKind, FailedItem, Failure, Item, Options, ReadError,
+};
 
 use crate::error::ClientError;
 use crate::reading::Reading;
@@ -47,7 +51,7 @@ use types::Entry;
 ///
 /// The client keeps its items through an outage of any length. When its runtime ends, it delivers
 /// for up to [`Options::retry_for`], and leaves the rest in a folder for the next client of the
-/// same URLs and key. A signal or [`std::process::exit`] ends no runtime, so drop the client or
+/// same service. A signal or [`std::process::exit`] ends no runtime, so drop the client or
 /// [`flush`](Self::flush) first.
 ///
 /// ```
@@ -69,7 +73,7 @@ pub struct Client {
     _owner: Arc<Owner>,
     /// How long a read or a spend may take.
     deadline: Option<Duration>,
-    /// Whether a read flushes first.
+    /// Whether a read first delivers the items that it needs.
     flushes: bool,
 }
 
@@ -182,7 +186,7 @@ impl Client {
             .await
     }
 
-    /// Queues an item or event, for example to retry a [`Failure`].
+    /// Queues an item or event, for example to retry [`Failure::to_item`].
     ///
     /// # Errors
     /// As [`add`](Self::add).

@@ -12,9 +12,11 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::concern::Concern;
 use super::delivery::{Outcome, Refusal};
 use super::leftovers::{deliver_leftovers, discard};
-use super::spool::{Shelf, Spool};
+use super::spool::Spool;
+use super::spool_files::{Shelf, remove_if_empty};
 use super::transport::Transport;
 use super::types::{Conflict, DeliveryError, DeliveryErrorKind, Entry, Kind};
 use super::warnings::log;
@@ -75,18 +77,35 @@ impl State {
         Arc::clone(&self.in_flight)
     }
 
+    fn holds(&self, concern: Concern<'_>) -> bool {
+        (self.entries()).any(|it| concern.covers(it.tenant(), it.kind() == Kind::Reading))
+    }
+
+    fn kept(&self, error: &ClientError) -> DeliveryError {
+        let kept = self.entries().take(LISTED_MAX);
+        let kept = Vec::from_iter(kept.map(|entry| entry.clone().failed(error.clone())));
+        DeliveryError::new(DeliveryErrorKind::Kept, kept)
+    }
+
     fn report(&mut self) -> DeliveryError {
+        let refused = mem::take(&mut self.refused);
+        self.report_these(refused)
+    }
+
+    fn report_these(&mut self, refused: Vec<Refusal>) -> DeliveryError {
         self.reports += 1;
-        let failures = self.refused.drain(..).map(Refusal::into_failure);
+        let failures = refused.into_iter().map(Refusal::into_failure);
         let error = DeliveryError::returned(Vec::from_iter(failures));
         self.last_report.insert(error).clone()
     }
 
     fn delete_copy(&mut self) {
-        // A file that stays is delivered once more, which is harmless.
-        self.copy
-            .drain(..)
-            .for_each(|file| drop(fs::remove_file(file)));
+        for mut file in self.copy.drain(..) {
+            // A file that stays is delivered once more, which is harmless.
+            let _ = fs::remove_file(&file);
+            file.pop();
+            remove_if_empty(&file);
+        }
     }
 }
 
@@ -192,9 +211,11 @@ impl Queue {
         });
     }
 
-    /// Returns whether no leftovers remain to be tried.
+    /// Makes one attempt, or joins the running one. Returns whether no leftovers remain.
     async fn deliver_leftovers(&self) -> bool {
-        let mut has_leftovers = self.has_leftovers.lock().await;
+        let Ok(mut has_leftovers) = self.has_leftovers.try_lock() else {
+            return !*self.has_leftovers.lock().await;
+        };
         if *has_leftovers {
             let is_own = |path: &Path| self.state.lock().copy.iter().any(|own| own == path);
             *has_leftovers = !deliver_leftovers(&self.transport, &self.spool, is_own).await;
@@ -210,8 +231,7 @@ impl Queue {
 
     /// Like [`Self::settled`], but waits only if a reading of `tenant` is pending.
     pub(super) async fn settled_for(self: &Arc<Self>, tenant: &str) -> Result<(), ClientError> {
-        let is_own = |entry: &Entry| entry.kind() == Kind::Reading && entry.tenant() == tenant;
-        if self.state.lock().entries().any(is_own) {
+        if self.state.lock().holds(Concern::Readings(tenant)) {
             self.settled().await?;
         }
         Ok(())
@@ -227,23 +247,56 @@ impl Queue {
         tokio::join!(self.settled(), leftovers).0
     }
 
-    /// Drains the queue, and then takes a tenant's items out of the default spool.
-    pub(super) async fn drain_and_discard(
-        self: &Arc<Self>,
-        tenant: &str,
-    ) -> Result<(), ClientError> {
-        self.drain().await?;
-        discard(&self.spool, tenant).map_err(|error| {
+    /// Takes the items of a tenant that was erased out of the default spool.
+    pub(super) fn discard(&self, tenant: &str) -> Result<(), ClientError> {
+        discard(&self.spool, self.transport.service().as_deref(), tenant).map_err(|error| {
             ClientError::NoAnswer(format!(
-                "not sent, because the spool cannot be used: {error}"
+                "done, but the spool may keep the tenant's items: {error}"
             ))
         })
     }
 
-    /// The flush before a read, which leaves conflicts to [`Self::flush`].
-    pub(super) async fn flush_for_read(self: &Arc<Self>) -> Result<(), DeliveryError> {
-        let reports = self.state.lock().reports;
-        self.verdict(reports, self.settled().await)
+    /// Fails with what the answer of a read would lack, and leaves the rest to [`Self::flush`].
+    pub(super) async fn flush_for_read(
+        self: &Arc<Self>,
+        concern: Concern<'_>,
+    ) -> Result<(), DeliveryError> {
+        let (reports, holds) = {
+            let mut state = self.state.lock();
+            self.hurry(&mut state);
+            (state.reports, state.holds(concern))
+        };
+        let settled = if holds { self.settled().await } else { Ok(()) };
+        let mut state = self.state.lock();
+        if let Err(error) = settled
+            && state.holds(concern)
+        {
+            return Err(state.kept(&error));
+        }
+        let lacks = |tenant: &str, is_reading, error: &ClientError| {
+            concern.covers(tenant, is_reading) && !error.is_moot()
+        };
+        let taken = Vec::from_iter(state.refused.extract_if(.., |it| {
+            lacks(
+                it.entry.tenant(),
+                it.entry.kind() == Kind::Reading,
+                &it.error,
+            )
+        }));
+        if !taken.is_empty() {
+            return Err(state.report_these(taken));
+        }
+        // A concurrent call may have collected this read's failures.
+        let report = state
+            .last_report
+            .iter()
+            .filter(|_| state.reports != reports);
+        let failures = report.flat_map(DeliveryError::failures);
+        let lacking = failures.filter(|it| lacks(&it.item.tenant, it.reading.is_some(), &it.error));
+        match Vec::from_iter(lacking.cloned()) {
+            lacking if lacking.is_empty() => Ok(()),
+            lacking => Err(DeliveryError::returned(lacking)),
+        }
     }
 
     pub(super) async fn flush(self: &Arc<Self>) -> Result<(), DeliveryError> {
@@ -264,9 +317,7 @@ impl Queue {
     fn verdict(&self, reports: u64, settled: Result<(), ClientError>) -> Result<(), DeliveryError> {
         let mut state = self.state.lock();
         if let Err(error) = settled {
-            let kept = state.entries().take(LISTED_MAX);
-            let kept = Vec::from_iter(kept.map(|entry| entry.clone().failed(error.clone())));
-            return Err(DeliveryError::new(DeliveryErrorKind::Kept, kept));
+            return Err(state.kept(&error));
         } else if !state.refused.is_empty() {
             return Err(state.report());
         }
@@ -367,9 +418,10 @@ impl Queue {
         self.hurry(&mut state);
         let now = (state.added, state.pending());
         if state.pending() > 0 && now != state.copied {
+            let (service, entries) = (self.transport.service(), Vec::from_iter(state.entries()));
             let files = self
                 .spool
-                .write(Shelf::Waiting, &Vec::from_iter(state.entries()))?;
+                .write(service.as_deref(), Shelf::Waiting, &entries)?;
             state.delete_copy();
             (state.copy, state.copied) = (files, now);
         }
@@ -384,11 +436,11 @@ impl Queue {
 /// No caller is left to take an error.
 impl Drop for Queue {
     fn drop(&mut self) {
-        let state = self.state.get_mut();
+        let (state, service) = (self.state.get_mut(), self.transport.service());
         let kept = state.refused.iter().filter(|it| it.may_pass_later());
         let kept = Vec::from_iter(kept.map(|refusal| &refusal.entry));
         if !kept.is_empty()
-            && let Ok(files) = self.spool.write(Shelf::Refused, &kept)
+            && let Ok(files) = self.spool.write(service.as_deref(), Shelf::Refused, &kept)
         {
             log(format_args!(
                 "{} refused item(s) are in {}",

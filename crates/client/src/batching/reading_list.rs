@@ -1,8 +1,9 @@
-//! The list of readings of the batching client. Each page flushes first.
+//! The list of readings of the batching client.
 //!
 //! Invariant: `Ok` is exact, and a page that fails is asked for again by the next call.
 
 use super::Client;
+use super::concern::Concern;
 use super::reads::{decode, within};
 use super::types::ReadError;
 use crate::params::ReadingsParams;
@@ -84,7 +85,8 @@ impl ReadingPages {
         while !self.is_done {
             let (route, cursor) = (Route::readings(&self.tenant)?, self.cursor.as_deref());
             let query = self.params.query(cursor)?;
-            let answer = self.client.read(&route.target, query).await?;
+            let concern = Concern::Readings(&self.tenant);
+            let answer = self.client.read(concern, &route.target, query).await?;
             let page: Listed<ListedReading> = decode(&answer)?;
             page.check(&self.tenant, cursor)?;
             self.warnings = page.warnings;

@@ -1,4 +1,4 @@
-//! The reads of the batching client. By default each flushes first.
+//! The reads of the batching client. By default each first delivers the items that it needs.
 //!
 //! Invariant: `Ok` is exact, and includes every item of this client that was acknowledged.
 
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Client;
+use super::concern::Concern;
 use super::types::ReadError;
 use crate::cohorts::TenantCohorts;
 use crate::error::ClientError;
@@ -62,7 +63,8 @@ impl Client {
         } else {
             |answer| decode(&answer["count"])
         };
-        exact(&self.read(&route.target, Query::new()).await?, count)
+        let answer = self.read(Concern::Ids(tenant), &route.target, Query::new());
+        exact(&answer.await?, count)
     }
 
     /// Returns the counts of tenants. Each request, of about 80 UUIDs, reads one point in time.
@@ -84,7 +86,7 @@ impl Client {
                 .iter()
                 .map(|tenant| ("tenant", tenant.clone()))
                 .collect();
-            let answer = self.read("counts", query).await?;
+            let answer = self.read(Concern::IdsOfEach(some), "counts", query).await?;
             is_exact &= answer["exact"] == true;
             counts.extend(decode::<Vec<Count>>(&answer["counts"])?);
         }
@@ -101,7 +103,8 @@ impl Client {
     /// [`ReadError`].
     pub async fn lookup(&self, tenant: &str, id: &str) -> Result<Lookup, ReadError<Lookup>> {
         let route = Route::item(tenant, id)?;
-        exact(&self.read(&route.target, Query::new()).await?, decode)
+        let answer = self.read(Concern::Ids(tenant), &route.target, Query::new());
+        exact(&answer.await?, decode)
     }
 
     /// Returns the usage of a tenant in a period.
@@ -114,7 +117,8 @@ impl Client {
         period: &UsageParams,
     ) -> Result<TenantUsage, ReadError<TenantUsage>> {
         let route = Route::usage(tenant)?;
-        exact(&self.read(&route.target, period.query()).await?, decode)
+        let answer = self.read(Concern::Ids(tenant), &route.target, period.query());
+        exact(&answer.await?, decode)
     }
 
     /// Returns the cohorts of a tenant in a period, which has no `measure` and at most 100 buckets.
@@ -127,7 +131,8 @@ impl Client {
         period: &UsageParams,
     ) -> Result<TenantCohorts, ReadError<TenantCohorts>> {
         let route = Route::cohorts(tenant)?;
-        exact(&self.read(&route.target, period.query()).await?, decode)
+        let answer = self.read(Concern::Ids(tenant), &route.target, period.query());
+        exact(&answer.await?, decode)
     }
 
     /// Lists the tenants that begin with `prefix`, with their counts.
@@ -152,6 +157,7 @@ impl Client {
         query.push(("prefix", prefix.to_owned()));
         Pages {
             client: self.clone(),
+            prefix: prefix.to_owned(),
             path,
             query,
             rows,
@@ -160,13 +166,23 @@ impl Client {
         }
     }
 
-    pub(super) async fn read<T>(&self, path: &str, query: Query) -> Result<Value, ReadError<T>> {
-        within(self.deadline, self.read_unbounded(path, query)).await
+    pub(super) async fn read<T>(
+        &self,
+        concern: Concern<'_>,
+        path: &str,
+        query: Query,
+    ) -> Result<Value, ReadError<T>> {
+        within(self.deadline, self.read_unbounded(concern, path, query)).await
     }
 
-    async fn read_unbounded<T>(&self, path: &str, mut query: Query) -> Result<Value, ReadError<T>> {
+    async fn read_unbounded<T>(
+        &self,
+        concern: Concern<'_>,
+        path: &str,
+        mut query: Query,
+    ) -> Result<Value, ReadError<T>> {
         if self.flushes {
-            self.queue.flush_for_read().await?;
+            self.queue.flush_for_read(concern).await?;
         }
         let transport = &self.queue.transport;
         let (mut tokens, needs_strong) = {
@@ -231,6 +247,7 @@ impl Client {
 #[must_use = "nothing is read before `next_page`"]
 pub struct Pages<T> {
     client: Client,
+    prefix: String,
     path: &'static str,
     query: Query,
     rows: Decode<Vec<T>>,
@@ -256,7 +273,8 @@ impl<T> Pages<T> {
         }
         let mut query = self.query.clone();
         query.extend(self.cursor.clone().map(|cursor| ("cursor", cursor)));
-        let page = self.client.read(self.path, query).await?;
+        let concern = Concern::AllBelow(&self.prefix);
+        let page = self.client.read(concern, self.path, query).await?;
         let rows = exact(&page, self.rows)?;
         let next = page["next_cursor"].as_str();
         check_cursor(self.cursor.as_deref(), next)?;

@@ -5,6 +5,7 @@
 use serde::Deserialize;
 
 use super::Client;
+use super::concern::Concern;
 use super::reads::{decode, exact};
 use super::types::ReadError;
 use crate::error::ClientError;
@@ -24,7 +25,7 @@ impl Client {
     /// # Errors
     /// [`ReadError`].
     pub async fn horizon(&self) -> Result<Option<String>, ReadError<Option<String>>> {
-        let answer = self.read(PATH, Query::new()).await?;
+        let answer = self.read(Concern::Nothing, PATH, Query::new()).await?;
         exact(&answer, |answer| {
             Ok(decode::<Horizon>(answer)?.expired_before)
         })

@@ -1,12 +1,16 @@
-//! The session tokens that let a client read its own writes.
+//! What a client knows of its service: its id, and the tokens with which it reads its own writes.
 //!
 //! Invariant: a token is dropped only for tokens that the service has merged it into, or once reads
 //! are strong. Tokens are opaque.
 
 use reqwest::RequestBuilder;
 
+use crate::public::Answer;
+
 /// Maximum length of all tokens with their commas: proxies limit headers and URLs to about 8 KiB.
 const TOKENS_CHARS_MAX: usize = 4_000;
+
+const SERVICE_ID_DIGITS: usize = 32;
 
 #[derive(Default)]
 pub(super) struct Session {
@@ -14,6 +18,8 @@ pub(super) struct Session {
     pub tokens: Vec<String>,
     /// Whether tokens were dropped, so that only a strong read includes all writes.
     pub needs_strong: bool,
+    /// The service for which undelivered items are spooled.
+    pub service: Option<String>,
 }
 
 /// The tokens that a write asks to have merged with its own.
@@ -45,6 +51,21 @@ impl Session {
         self.tokens.extend(fresh);
         if self.needs_strong || self.tokens.join(",").len() > TOKENS_CHARS_MAX {
             self.fall_back();
+        }
+    }
+
+    /// Takes the id in a response. A stranger that refuses the client during an outage must not
+    /// inherit its items.
+    pub(super) fn note_service(&mut self, answer: &Answer) {
+        if (answer.status.is_success() || self.service.is_none())
+            && let Some(Ok(id)) = answer
+                .headers
+                .get("Headcount-Service")
+                .map(|it| it.to_str())
+            && id.len() == SERVICE_ID_DIGITS
+            && id.bytes().all(|it| it.is_ascii_hexdigit())
+        {
+            self.service = Some(id.to_owned());
         }
     }
 

@@ -197,6 +197,7 @@ impl Attempts<'_> {
             self.may_count |= !error.is_connect();
             no_answer(&error)
         })?;
+        session.lock().note_service(&answer);
         // Unlike for a post, no type of 503 promises that nothing was stored.
         self.may_count |= answer.status.is_server_error() || may_count(&answer);
         let decision = decode(&answer)?;

@@ -83,7 +83,8 @@ impl Client {
                 .map(|id| Entry::Item(Item::new(tenant, id, None))),
         );
         let failures = deliver(&self.queue.transport, action, &items).await;
-        let failures = failures.into_failures();
+        let mut failures = failures.into_failures();
+        failures.iter_mut().for_each(|it| it.is_void = true);
         if failures.is_empty() {
             Ok(())
         } else {
@@ -97,7 +98,7 @@ impl Client {
     /// [`ClientError`]. After a retryable one the tenant may be erased in part: repeat the call.
     pub async fn erase(&self, tenant: &str) -> Result<(), ClientError> {
         let route = Route::erase(tenant)?;
-        self.queue.drain_and_discard(tenant).await?;
+        self.queue.drain().await?;
         let transport = &self.queue.transport;
         let (timeout, held) = (transport.options.timeout, transport.session.lock().held());
         let asked = transport.request(&route.target, |http, url| {
@@ -112,7 +113,7 @@ impl Client {
             return Err(ClientError::Unexpected("it erased nothing".to_owned()));
         }
         transport.session.lock().record(&held, token, after);
-        Ok(())
+        self.queue.discard(tenant)
     }
 
     /// Sends queued items, then reopens an erased tenant with no data, which may take minutes.
@@ -122,11 +123,14 @@ impl Client {
     /// [`ClientError`]; always in a cluster.
     pub async fn reopen(&self, tenant: &str) -> Result<bool, ClientError> {
         let route = Route::reopen(tenant)?;
-        self.queue.drain_and_discard(tenant).await?;
+        self.queue.drain().await?;
         let transport = &self.queue.transport;
         let timeout = transport.options.timeout.saturating_add(PURGE_TIMEOUT);
         let asked = transport.request(&route.target, |http, url| http.post(url).timeout(timeout));
         let Reopened { reopened } = asked.await?;
+        if reopened {
+            self.queue.discard(tenant)?;
+        }
         Ok(reopened)
     }
 }

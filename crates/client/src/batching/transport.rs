@@ -3,6 +3,7 @@
 //! Invariant: every attempt sends the same bytes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use reqwest::{RequestBuilder, Url};
@@ -22,6 +23,8 @@ pub(super) struct Transport {
     pub session: Arc<Mutex<Session>>,
     pub warnings: Warnings,
     pub nodes: Vec<PublicClient>,
+    /// The only service that may accept posts.
+    pub only_service: Option<String>,
     coordinators: Arc<Mutex<Coordinators>>,
 }
 
@@ -41,6 +44,7 @@ impl Transport {
             urls,
             session: Arc::default(),
             warnings: Warnings::default(),
+            only_service: None,
             coordinators: Coordinators::new(nodes.len()),
             nodes,
         })
@@ -52,6 +56,27 @@ impl Transport {
             session: Arc::clone(&self.session),
             ..Self::new(self.urls.clone(), self.options.clone())?
         })
+    }
+
+    /// The same session and connections, for one attempt at each URL.
+    pub(super) fn for_leftovers(&self, service: Option<&str>) -> Self {
+        Self {
+            options: Options {
+                retry_for: Duration::ZERO,
+                ..self.options.clone()
+            },
+            urls: self.urls.clone(),
+            session: Arc::clone(&self.session),
+            warnings: Warnings::default(),
+            nodes: self.nodes.clone(),
+            only_service: service.map(str::to_owned),
+            coordinators: Coordinators::new(self.nodes.len()),
+        }
+    }
+
+    /// The id of the service, if a response had it.
+    pub(super) fn service(&self) -> Option<String> {
+        self.session.lock().service.clone()
     }
 
     pub(super) fn prefer_next(&self) {
@@ -88,7 +113,9 @@ impl Transport {
             }
             let node = &self.nodes[retries.node];
             let answer = node.send(build(&node.http, endpoint(&node.base, path)?));
-            let answer = answer.await;
+            let answer = answer
+                .await
+                .inspect(|it| self.session.lock().note_service(it));
             *may_count |= match &answer {
                 Ok(answer) => answer.status.is_server_error(),
                 Err(error) => !error.is_connect(),

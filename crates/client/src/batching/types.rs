@@ -89,15 +89,57 @@ fn seconds<S: Serializer>(time: &Option<SystemTime>, serializer: S) -> Result<S:
 }
 
 /// An item that was not acknowledged. It may count nevertheless; adding it again is safe.
+///
+/// ```
+/// # use headcount_client::{Client, DeliveryError, Failure};
+/// async fn retry(client: &Client, failure: Failure) -> Result<(), DeliveryError> {
+///     match (failure.to_item(), failure.reading) {
+///         (Some(item), _) => client.add_item(item).await,
+///         (_, Some(reading)) => client.add_reading(reading).await,
+///         _ => client.void(&failure.item.tenant, failure.item.id).await,
+///     }
+/// }
+/// ```
+///
+/// A reading cannot be added again as an event, which would lose its values:
+///
+/// ```compile_fail,E0308
+/// # use headcount_client::{Client, DeliveryError, Failure};
+/// async fn retry(client: &Client, failure: Failure) -> Result<(), DeliveryError> {
+///     client.add_item(failure.item).await
+/// }
+/// ```
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Failure {
-    /// The item as it was added. For a reading, this holds only the tenant, id and time.
-    pub item: Item,
-    /// The failed reading, if any. Retry with this field: `item` would be added as an event.
+    /// Names the item, event, reading or void.
+    pub item: FailedItem,
+    /// The failed reading, if any.
     pub reading: Option<Reading>,
     /// The cause. [`ClientError::is_retryable`] tells whether a retry can help.
     pub error: ClientError,
+    pub(super) is_void: bool,
+}
+
+impl Failure {
+    /// The item or event to add again; `None` for a reading or a void.
+    #[must_use]
+    pub fn to_item(&self) -> Option<Item> {
+        let FailedItem { tenant, id, time } = &self.item;
+        (self.reading.is_none() && !self.is_void).then(|| Item::new(tenant, id, *time))
+    }
+}
+
+/// The tenant, id and time of a [`Failure`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FailedItem {
+    /// The tenant.
+    pub tenant: String,
+    /// The id.
+    pub id: String,
+    /// The time of an event or a reading.
+    pub time: Option<SystemTime>,
 }
 
 /// A reading that the service has accepted, but that does not count as it was meant. Adding it
@@ -203,7 +245,7 @@ impl Entry {
     }
 
     pub(super) fn failed(self, error: ClientError) -> Failure {
-        let (item, reading) = match self {
+        let (Item { tenant, id, time }, reading) = match self {
             Self::Item(item) => (item, None),
             Self::Reading { reading, .. } => (
                 Item::new(&reading.tenant, &reading.id, reading.time),
@@ -212,9 +254,10 @@ impl Entry {
             Self::Spooled(spooled) => (spooled.item, None),
         };
         Failure {
-            item,
+            item: FailedItem { tenant, id, time },
             reading,
             error,
+            is_void: false,
         }
     }
 
@@ -318,7 +361,7 @@ impl fmt::Debug for DeliveryError {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ReadError<T> {
-    /// The flush before the read failed.
+    /// Items on which the answer depends are not delivered.
     #[error(transparent)]
     Delivery(#[from] DeliveryError),
     /// The read was refused, or failed for as long as it was retried.
