@@ -354,7 +354,7 @@ def test_typescript_spools_refusals_that_nobody_has_collected(host: Host, ending
     host.proxy.faults = [firewall] * MANY
     host.run(f'const client = start(); await client.add("a", "<script>"); await fill(client); {ending}')
     assert host.proxy.service.count("a") == 3
-    assert len(host.records()) == len(list(host.spool.glob("refused.*"))) == kept
+    assert len(host.records()) == len(list(host.spool.parent.glob("*/refused.*"))) == kept
     host.run('const client = start(); assert.equal(await client.count("a"), 3); await client.close();')
     assert host.count_after_restart() == 3 + kept
 
@@ -364,7 +364,6 @@ def test_typescript_inherits_in_the_background_and_fails_no_call(host: Host) -> 
     host.proxy.faults = list(DOWN)
     assert str(host.spool) in host.run("await start({ retryForMs: 0 }).close();")
     host.proxy.faults = []
-    host.run('await start({ key: "another" }).close();')
     assert len(host.records()) == 4
     process = host.start("start(); stay();")
     assert "1 item(s) not delivered" in process.stderr.readline()

@@ -131,14 +131,14 @@ def test_a_refusal_that_a_flush_has_collected_is_not_spooled(
 
 
 @every_language
-def test_only_the_same_key_inherits_and_no_key_is_written(
+def test_a_client_without_a_key_inherits_nothing_of_a_key_and_no_key_is_written(
     launch: Launch, name: str, proxy: Proxy, service: Service, home: Path
 ) -> None:
     leave(launch, name, proxy, ("a", "1"), key="hunter2")
     [folder] = (home / "state/headcount").iterdir()
     assert folder.name == folder_name(proxy.url, credential="hunter2")
     assert not any(b"hunter2" in it.read_bytes() for it in folder.iterdir())
-    for options, count in ({}, 0), ({"key": "other"}, 0), ({"key": "hunter2"}, 1):
+    for options, count in ({}, 0), ({"key": "other"}, 1):
         assert (opened(launch, name, proxy, **options)("close"), service.count("a")) == (None, count)
 
 
@@ -215,12 +215,12 @@ def test_the_command_shows_and_delivers_default_spools(
         return done.returncode, done.stdout + done.stderr
 
     assert command("--flush") == (0, "0 item(s) wait: this user has no default spool\n")
-    leave(launch, "python", proxy, ("a", "1"))
     leave(launch, "python", proxy, ("b", "1"), ("b", "2"), key="secret")
+    leave(launch, "python", proxy, ("a", "1"))
     status, said = command()
     assert status == 0 and all(f"\n{count} item(s) wait for {proxy.url}\n" in said for count in (1, 2))
     status, said = command("--flush")
-    assert status == 1 and "another key" in said and (service.count("a"), service.count("b")) == (1, 0)
+    assert status == 1 and "HEADCOUNT_KEY" in said and (service.count("a"), service.count("b")) == (1, 0)
     assert command("--flush", key="secret")[0] == 0 and service.count("b") == 2 and spooled(home) == []
 
 

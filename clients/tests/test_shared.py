@@ -232,8 +232,8 @@ def test_invalid_items_come_back_alone(client):
     for item in (["a", "1"], ["", ""], ["a", "x\ny"], ["a", "old", 5], ["a", "2", TIME]):
         assert client("add", *item) is None
     assert client("add", "a", "x" * 5000) == {"undelivered": [["x" * 5000, False]]}
-    assert client("count", "a") == {"undelivered": [["", False], ["x\ny", False], ["old", False]]}
-    assert client("count", "a") == 2
+    assert client("count", "a") == {"undelivered": [["x\ny", False], ["old", False]]}
+    assert (client("count", "a"), client("flush")) == (2, {"undelivered": [["", False]]})
 
 
 def test_a_forbidden_tenant_comes_back_alone(client, proxy, service):

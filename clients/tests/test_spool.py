@@ -125,7 +125,7 @@ def test_an_outage_keeps_items_and_blocks_no_add(start, spool, proxy, service):
     service.kill()
     client = start(retry_for=0, max_pending=2, max_age=0)
     assert client("fill", "a", 9) is None
-    assert "kept" in client("count", "b")
+    assert "kept" in client("count", "a")
     service.start()
     until(lambda: names(spool) == ["spool.json"])
     assert service.count("a") == 9
@@ -310,8 +310,8 @@ def test_a_forbidden_tenant_stays_and_blocks_no_other(start, language, spool, pr
         client("add", "b", f"b{n}")
         client("add", "a", f"a{n}")
         assert client("count", "a") == n + 1
-    assert client("flush") == client("count", "b") == {"kept": ["b0", "b1", "b2"]}
-    assert names(spool) == ["refused.open", "spool.json"] and b"a0" not in content(spool)
+    assert (client("flush"), client("count", "b")) == ({"kept": ["b0", "b1", "b2"]}, {"status": 403})
+    assert [name[:12] for name in names(spool)] == ["refused.for-", "spool.json"] and b"a0" not in content(spool)
     client.kill()
     service.data += "-without-keys"
     service.start()
