@@ -274,7 +274,7 @@ fn files_of_a_later_release_are_refused() {
             Err(StoreError::Version {
                 path,
                 found: 99,
-                known: 1..=8,
+                known: 1..=9,
             }) => assert_eq!(path, file),
             other => panic!("{other:?}"),
         }
