@@ -123,10 +123,8 @@ impl CoordinatorNode {
             former: is_divided.then_some(former),
         };
         let service = membership.service.subscribe();
-        supervisor.spawn(
-            Task::Members,
-            membership.follow(presence.nodes(), log.status()),
-        );
+        let following = membership.follow(presence.nodes(), log.status());
+        supervisor.spawn(Task::Members, following);
         let limit = settings.queue_messages_max;
         let following = follow_log(log.status(), presence.alarm(), coordinator.clone(), limit);
         supervisor.spawn(Task::LogState, following);

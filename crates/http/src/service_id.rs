@@ -4,7 +4,9 @@
 
 use axum::http::{HeaderName, HeaderValue};
 
+use crate::app::App;
 use crate::error::Problem;
+use crate::request::post_query::Meant;
 use headcount_replication::{Service, ServiceId};
 
 const HEADER: HeaderName = HeaderName::from_static("headcount-service");
@@ -15,8 +17,20 @@ pub(crate) fn header(service: &Service) -> Option<(HeaderName, HeaderValue)> {
     Some((HEADER, id))
 }
 
-/// Refuses a post for another service. A cluster's name can change, so any of its ids passes.
-pub(crate) fn check(service: &Service, meant: ServiceId) -> Result<(), Problem> {
+/// Refuses a post that is meant for another service.
+pub(crate) fn check(app: &App, meant: Meant) -> Result<(), Problem> {
+    match meant {
+        Meant::Id(id) => check_id(&app.service.borrow(), id),
+        Meant::Keyed if app.keys.are_needed() => Ok(()),
+        Meant::Keyed => Err(Problem::other_service(
+            "The items are for a service with API keys, and this service has none. Keep them until \
+             their service answers.",
+        )),
+    }
+}
+
+/// A cluster's name can change, so any of its ids passes.
+fn check_id(service: &Service, meant: ServiceId) -> Result<(), Problem> {
     match service.name() {
         Some(_) if service.ids().contains(&meant) => Ok(()),
         Some(own) => Err(Problem::other_service(format!(
@@ -37,7 +51,7 @@ mod tests {
     #[test]
     fn a_service_takes_posts_for_each_of_its_ids_and_for_no_other() {
         let [old, young, other] = [1, 2, 3].map(|at| ServiceId::new(at, 7));
-        let status = |service, id| check(service, id).err().map(|it| it.status());
+        let status = |service, id| check_id(service, id).err().map(|it| it.status());
         let (known, unknown) = (Service::from(vec![young, old]), Service::default());
         let statuses = [old, young, other].map(|id| status(&known, id));
         assert_eq!(statuses, [None, None, Some(409)]);

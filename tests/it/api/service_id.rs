@@ -29,7 +29,12 @@ async fn only_the_service_that_a_post_names_counts_it() {
             json!({"tenant": "a", "id": "r", "values": {"n": 1}}),
         ),
     ] {
-        for (at, service, status) in [(&other, id, 409), (&node, &id[1..], 400), (&node, id, 200)] {
+        for (at, service, status) in [
+            (&other, id, 409),
+            (&other, "keyed", 409),
+            (&node, &id[1..], 400),
+            (&node, id, 200),
+        ] {
             let post = at.request(Method::POST, &format!("/{path}?service={service}"));
             let posted = ApiResponse::of(post.json(&body)).await;
             assert_eq!(posted.status, status, "{}", posted.text);

@@ -366,7 +366,7 @@ mod tests {
     #[test]
     fn an_error_lists_parameters_in_the_order_of_their_declarations() {
         let told = refusal("x=1", ItemsParams::ALL);
-        let listed = "Known parameters: partial, id_field, tenant_field, tenant.";
+        let listed = "Known parameters: partial, id_field, tenant_field, tenant, service.";
         assert!(told.contains(listed), "{told}");
     }
 

@@ -10,13 +10,33 @@ use headcount_model::{DIMENSIONS_MAX, VALUES_MAX};
 use headcount_parse::{FieldNames, Mapping, PATH_CHARS_MAX};
 use headcount_replication::ServiceId;
 
+/// Which service may accept a post.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Meant {
+    Id(ServiceId),
+    /// Any service that requires API keys, which a test's rarely does.
+    Keyed,
+}
+
+impl Meant {
+    fn parse(text: &str) -> Result<Self, Problem> {
+        match ServiceId::try_from(text.to_owned()) {
+            Ok(id) if id.to_string() == text => Ok(Self::Id(id)),
+            _ if text == "keyed" => Ok(Self::Keyed),
+            _ => Err(Problem::invalid_parameter(
+                "service must be the header Headcount-Service of a response, or keyed.",
+            )),
+        }
+    }
+}
+
 /// The query of a post.
 #[derive(Debug, Default)]
 pub(crate) struct PostQuery {
     /// Whether valid items are accepted even if other items are invalid.
     pub partial: bool,
     /// The only service that may accept the items.
-    pub service: Option<ServiceId>,
+    pub service: Option<Meant>,
     /// Boxed because it is rare: unboxed, it would enlarge the future of every request.
     pub names: Option<Box<FieldNames>>,
     /// Only for readings.
@@ -68,20 +88,11 @@ impl PostQuery {
         };
         Ok(Self {
             partial: query.flag(known::PARTIAL)?,
-            service: query.one(known::SERVICE)?.map(service).transpose()?,
+            service: query.one(known::SERVICE)?.map(Meant::parse).transpose()?,
             names: (names != FieldNames::default()).then(|| Box::new(names)),
             mapping: (mapping != Mapping::default()).then(|| Box::new(mapping)),
         })
     }
-}
-
-fn service(text: &str) -> Result<ServiceId, Problem> {
-    let id = ServiceId::try_from(text.to_owned()).ok();
-    id.filter(|id| id.to_string() == text).ok_or_else(|| {
-        Problem::invalid_parameter(
-            "service must be the header Headcount-Service of a response: 32 hexadecimal digits.",
-        )
-    })
 }
 
 /// Parses `[NAME=]PATH,…`.

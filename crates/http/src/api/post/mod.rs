@@ -33,6 +33,7 @@ use crate::request::held_tokens::HeldTokens;
 use crate::request::known::{self, Param};
 use crate::request::post_query::PostQuery;
 use crate::response::{Whole, whole};
+use crate::service_id;
 use headcount_model::{MissedReading, Misses, PostKind};
 use headcount_parse::{ByReason, Encoding, Findings, ItemError, Items, PostedReading};
 use headcount_replication::Token;
@@ -251,7 +252,7 @@ impl<'a> Post<'a> {
     fn head(&self, query: &str, headers: &HeaderMap) -> Result<Head, Problem> {
         let query = PostQuery::parse(query, params(self.kind))?;
         if let Some(meant) = query.service {
-            crate::service_id::check(&self.app.service.borrow(), meant)?;
+            service_id::check(self.app, meant)?;
         }
         // Reject a rate-limited key before spending time on parsing.
         self.grant.take_items(0)?;

@@ -83,8 +83,9 @@ parameters! {
     /// The tenant of all items. An item that names another tenant is invalid.
     POST_TENANT = Param::new(TENANT.name, tenant_text).within(1, TENANT_CHARS_MAX);
     /// The header `Headcount-Service` of an earlier response. Any other service then answers with
-    /// 409, and counts nothing. A restored copy is the same service.
-    SERVICE = Param::new("service", || text().pattern(Some("^[0-9a-f]{32}$")).into());
+    /// 409, and counts nothing. A restored copy is the same service. `keyed` stands for any service
+    /// that requires API keys.
+    SERVICE = Param::new("service", || text().pattern(Some("^([0-9a-f]{32}|keyed)$")).into());
 
     /// The tenant.
     TENANT = Param::new("tenant", TenantText::schema).required().example(|| json!("asd"));
