@@ -138,7 +138,7 @@ pub fn is_listed_alone(version: &str) -> bool {
     !(version.is_empty() || version.contains(RELEASED_DIMENSION) && is_release())
 }
 
-/// The meter in which the [trace](Version::trace) of `meter` counts.
+/// The meter in which the trace of `meter` counts.
 pub fn trace_meter(meter: &str) -> String {
     let hash = XxHash3_128::oneshot(meter.as_bytes()) as u64;
     format!("{TRACE_PREFIX}{hash:016x}")
