@@ -364,6 +364,7 @@ def test_typescript_inherits_in_the_background_and_fails_no_call(host: Host) -> 
     host.proxy.faults = list(DOWN)
     assert str(host.spool) in host.run("await start({ retryForMs: 0 }).close();")
     host.proxy.faults = []
+    host.run('await start({ key: "another" }).close();')
     assert len(host.records()) == 4
     process = host.start("start(); stay();")
     assert "1 item(s) not delivered" in process.stderr.readline()

@@ -76,7 +76,8 @@ def test_leftovers_wait_for_their_service_or_its_restored_copy(
         for heir in name, NEXT[name]:
             client = opened(launch, heir, proxy)
             client("add", "a", "test")
-            assert (client("flush"), client("count", "a")) == (None, 1)
+            assert (client("flush"), client("flush"), client("count", "a")) == (None, None, 1)
+            assert sum("service" in seen.query for seen in proxy.seen) == 1 + (heir != name)
             assert (client("erase", "a"), client("reopen", "a"), client("close")) == (None, True, None)
         assert spooled(home) == ["real"] and not any(b"real" in seen.body for seen in proxy.seen)
     proxy.service = service
@@ -131,6 +132,51 @@ def test_the_next_key_delivers_what_it_allows_and_keeps_the_rest(
     assert (service.count("a"), spooled(home)) == (2, ["401 of b"])
     assert opened(launch, name, proxy, key=for_b)("close") is None
     assert (service.count("b"), folders(home)) == (1, [])
+
+
+@every_language
+def test_what_a_test_left_without_a_service_reaches_no_service_with_keys(
+    launch: Launch, name: str, proxy: Proxy, service: Service, home: Path
+) -> None:
+    [key] = add_keys(service, a="a")
+    leave(launch, name, proxy, ("a", "of a test"))
+    assert (opened(launch, name, proxy, key=key)("close"), spooled(home)) == (None, ["of a test"])
+
+
+@every_language
+def test_a_folder_that_lost_its_manifest_in_a_removal_is_delivered(
+    launch: Launch, name: str, proxy: Proxy, service: Service, home: Path
+) -> None:
+    leave_after_a_response(launch, name, proxy, ("a", "1"))
+    (folders(home)[0] / "spool.json").unlink()
+    assert (opened(launch, name, proxy)("close"), service.count("a")) == (None, 1)
+
+
+@every_language
+def test_a_leftover_that_is_ahead_of_the_services_clock_stays(
+    launch: Launch, name: str, proxy: Proxy, home: Path
+) -> None:
+    def behind(forward: Callable) -> object:
+        receipt = {"accepted": 0, "errors": [{"index": 0, "detail": "ahead", "code": "time-ahead"}]}
+        return answer(200, json=receipt)(forward) if proxy.seen[-1].body.strip() else forward()
+
+    proxy.faults = list(DOWN)
+    client = opened(launch, name, proxy, retry_for=0)
+    client("add_reading", reading("a", "1"))
+    assert client.kept("close") == ["1"]
+    proxy.faults = [behind] * 100
+    assert (opened(launch, name, proxy)("close"), spooled(home, "refused.*")) == (None, ["1"])
+
+
+@scripting_languages
+def test_every_read_raises_while_an_own_spool_keeps_its_items_for_a_key_that_may_not_write(
+    launch: Launch, name: str, proxy: Proxy, service: Service, tmp_path: Path
+) -> None:
+    key = run(PROGRAM, "key", "add", "reader", "--data-dir", service.data, "--scope=read").stdout.strip()
+    service.start()
+    client = opened(launch, name, proxy, key=key, spool=str(tmp_path))
+    client("add", "a", "1")
+    assert [client("count", tenant) for tenant in "aba"] == [{"kept": ["1"]}, 0, {"kept": ["1"]}]
 
 
 @every_language

@@ -155,12 +155,11 @@ def test_a_spool_keeps_readings_with_their_dates(
     forbid_readings(proxy)
     second.open(proxy, spool=str(tmp_path))
     assert second("flush") == {"kept": ["fixed", "now", "secret"]} and service.count("a") == 1
-    assert [name[:12] for name in files()] == ["refused.for-"]
+    assert list(files()) == ["refused.readings.open"]
     second("add_reading", reading("gone", "secret-2", 1))
     proxy.faults = [lambda forward: problem(401, "key-required")(forward) if proxy.seen[-1].body else forward()] * 99
     assert second("erase", "gone") is None and b"secret" not in b"".join(files().values())
     proxy.faults = []
-    second.open(proxy, spool=str(tmp_path), key="another")
     counts = second("lookup_reading", "a", "now")["meters"]["cost"]
     assert (counts["value"], counts["dimensions"]) == (GREATEST, {"__proto__": "é\n😀"})
     assert 0 <= (added - datetime.fromisoformat(counts["time"])).total_seconds() < 600

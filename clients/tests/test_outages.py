@@ -131,14 +131,14 @@ def test_a_refusal_that_a_flush_has_collected_is_not_spooled(
 
 
 @every_language
-def test_a_client_without_a_key_inherits_nothing_of_a_key_and_no_key_is_written(
+def test_at_an_open_service_only_the_same_key_inherits_and_no_key_is_written(
     launch: Launch, name: str, proxy: Proxy, service: Service, home: Path
 ) -> None:
     leave(launch, name, proxy, ("a", "1"), key="hunter2")
     [folder] = (home / "state/headcount").iterdir()
     assert folder.name == folder_name(proxy.url, credential="hunter2")
     assert not any(b"hunter2" in it.read_bytes() for it in folder.iterdir())
-    for options, count in ({}, 0), ({"key": "other"}, 1):
+    for options, count in ({}, 0), ({"key": "other"}, 0), ({"key": "hunter2"}, 1):
         assert (opened(launch, name, proxy, **options)("close"), service.count("a")) == (None, count)
 
 
@@ -221,6 +221,8 @@ def test_the_command_shows_and_delivers_default_spools(
     assert status == 0 and all(f"\n{count} item(s) wait for {proxy.url}\n" in said for count in (1, 2))
     status, said = command("--flush")
     assert status == 1 and "HEADCOUNT_KEY" in said and (service.count("a"), service.count("b")) == (1, 0)
+    proxy.seen.clear()
+    assert command("--flush", key="of another service")[0] == 1 and not proxy.seen
     assert command("--flush", key="secret")[0] == 0 and service.count("b") == 2 and spooled(home) == []
 
 

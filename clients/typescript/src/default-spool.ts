@@ -18,7 +18,7 @@ import type { ClientOptions, Item } from "./types.js";
 const NAME_DIGITS = 32;
 const TAG_DIGITS = 8;
 /** A hash, and the id of the service if the writer knew it. */
-const FOLDER_NAME = /^([0-9a-f]{32})(?:\.[0-9a-f]{32})?$/;
+const FOLDER_NAME = /^([0-9a-f]{32})(?:\.([0-9a-f]{32}))?$/;
 /** Another client may remove an empty folder under a writer. */
 const ATTEMPTS_PER_FOLDER = 3;
 const PERMISSIONS = 0o777;
@@ -42,6 +42,8 @@ export class DefaultSpool {
   /** In the order of preference. */
   readonly #roots: Root[] = [];
   readonly #opened = new Map<string, Spool>();
+  /** Whether the folders of other keys belong to these URLs. */
+  readonly #hasUrls = new Map<string, boolean | undefined>();
   /** The items in memory that have a copy. */
   readonly #copied = new WeakSet<Item>();
   readonly #unreadableLog = new Throttle();
@@ -98,10 +100,16 @@ export class DefaultSpool {
     throw new SpoolError(`cannot use the default spool (${why})`);
   }
 
+  /** The parameter `service` for the posts of a spool's items. */
+  serviceOf({ folder }: Spool): string | undefined {
+    const name = folder.slice(folder.lastIndexOf("/") + 1);
+    return FOLDER_NAME.exec(name)?.[2] ?? (name === this.#ownName ? undefined : "keyed");
+  }
+
   /** Takes a tenant's items out of the spools that this service may get. */
   async discard(tenant: string): Promise<void> {
     for (const spool of this.found()) {
-      if ([undefined, this.#session.service].includes(serviceOf(spool))) await spool.discard(tenant);
+      if ([undefined, this.#session.service].includes(this.serviceOf(spool))) await spool.discard(tenant);
     }
   }
 
@@ -117,10 +125,13 @@ export class DefaultSpool {
   }
 
   #mayDeliver(folder: string, name: string): boolean {
-    const hash = FOLDER_NAME.exec(name)?.[1];
-    if (hash === this.#keylessName || hash === this.#ownName) return true;
-    // The rest was added with a key, for an unknown service. Without a key, this client is likely a test's.
-    return hash !== undefined && this.#ownName !== this.#keylessName && belongsTo(folder, this.#urls);
+    const [, hash, id] = FOLDER_NAME.exec(name) ?? [];
+    if (name === this.#ownName || (id && hash === this.#keylessName)) return true;
+    // Without an id, only a key tells production's items from a test's.
+    if (!hash || id || [name, this.#ownName].includes(this.#keylessName)) return false;
+    const hasUrls = this.#hasUrls.get(folder) ?? belongsTo(folder, this.#urls);
+    this.#hasUrls.set(folder, hasUrls);
+    return hasUrls ?? false;
   }
 
   #open(folder: string): Spool {
@@ -134,15 +145,12 @@ export class DefaultSpool {
     try {
       return list();
     } catch (error) {
+      // Another client may have removed it.
+      if (!fs.existsSync(folder)) return [];
       this.#unreadableLog.warn(`items of earlier clients may wait in ${folder}: ${String(error)}`);
       return [];
     }
   }
-}
-
-/** The service that a default spool's items are for, if their client knew it. */
-export function serviceOf({ folder }: Spool): string | undefined {
-  return /\.([0-9a-f]{32})$/.exec(folder)?.[1];
 }
 
 /** A hash, so that the name shows no secret. All clients compute the same. */

@@ -4,7 +4,7 @@
 // responds. What goes wrong is logged.
 
 import { Deadline } from "./deadline.js";
-import { serviceOf, type DefaultSpool } from "./default-spool.js";
+import type { DefaultSpool } from "./default-spool.js";
 import { deliver, line, probe, Sieve, type Result } from "./delivery.js";
 import { DeliveryError, RequestError } from "./errors.js";
 import { log } from "./log.js";
@@ -20,6 +20,7 @@ const LOOK_MS = 60_000;
 const DISMISSED_MAX = 200_000;
 /** How long the service may take for the empty post that precedes a folder's items. */
 const PROBE_MAX_MS = 3000;
+const OTHER_SERVICE = "urn:headcount:problem:other-service";
 
 export class Leftovers extends Rounds {
   /** Settles once the items that the client found at its creation have been tried. */
@@ -30,8 +31,10 @@ export class Leftovers extends Rounds {
   #running: Promise<Outcome> | undefined;
   /** Whether the latest round has met an outage. */
   #isDown = false;
-  /** The folders of other services, or of one that refuses the key. They are retried with the refused items. */
+  /** The folders whose delivery was refused. They are retried with the refused items. */
   readonly #blocked = new Set<string>();
+  /** The folders that are not for the service that answered, each with that service and the time of a retry. */
+  readonly #declined = new Map<string, { service: string | undefined; until: number }>();
   /** The JSON of items that the client has delivered from memory. */
   readonly #dismissed = new Set<string>();
 
@@ -77,7 +80,7 @@ export class Leftovers extends Rounds {
   }
 
   protected needsRound(): boolean {
-    return !this.#isStopped && this.spool.found(this.spool.tag).length > 0;
+    return !this.#isStopped && this.#spoolsToTry().length > 0;
   }
 
   protected needsBackUp(): boolean {
@@ -86,6 +89,13 @@ export class Leftovers extends Rounds {
 
   protected round(isAwaited: boolean): Promise<Outcome> {
     return (this.#running = this.#sendAll(isAwaited).finally(() => (this.#running = undefined)));
+  }
+
+  #spoolsToTry(): Spool[] {
+    return this.spool.found(this.spool.tag).filter(({ folder }) => {
+      const { service, until = 0 } = this.#declined.get(folder) ?? {};
+      return service !== this.transport.session.service || performance.now() >= until;
+    });
   }
 
   /** No outcome has an error, because a flush would wait for the pause that follows one. */
@@ -97,12 +107,16 @@ export class Leftovers extends Rounds {
     }
     const outcomes: Outcome[] = [];
     this.#isDown = false;
-    for (const spool of this.spool.found(this.spool.tag).filter(({ folder }) => !this.#blocked.has(folder))) {
+    for (const spool of this.#spoolsToTry().filter(({ folder }) => !this.#blocked.has(folder))) {
       const { error, note, due } = await this.#send(spool, isAwaited, withRefused);
+      if (error && !spool.exists()) continue;
       this.#isDown = error instanceof RequestError && error.retryable;
       outcomes.push({ note, due: this.#isDown ? performance.now() + BACKOFF_MAX_MS : error ? Infinity : due });
       if (this.#isDown) break;
       if (error) this.#blocked.add(spool.folder);
+      if (error instanceof RequestError && error.type === OTHER_SERVICE) {
+        this.#declined.set(spool.folder, { service: this.transport.session.service, until: this.#refusedDue });
+      }
     }
     const isLast = this.#isStopped || this.isExiting;
     // A client that copies each item would create its folder again at once.
@@ -112,7 +126,7 @@ export class Leftovers extends Rounds {
   }
 
   async #send(spool: Spool, isAwaited: boolean, withRefused: boolean): Promise<Outcome> {
-    const service = serviceOf(spool);
+    const service = this.spool.serviceOf(spool);
     let probed: Promise<RequestError | undefined> | undefined;
     const pass = new Pass(spool, {
       tag: this.spool.tag,

@@ -51,7 +51,7 @@ export class Pass {
     for (const kind of REFUSED.keys()) await this.#sendAdded(kind, claimMs);
     if (!withRefused) return;
     for (const kind of REFUSED.values()) await this.#sendRefused(kind);
-    // A key's tenants and scopes never change, so each key tries an item once.
+    // A key's tenants never change, so each key tries an item once.
     for (const kind of this.spool.forbiddenKinds()) {
       if (!isForbiddenTo(kind, this.courier.tag)) await this.#sendAdded(kind, 0);
       else if (!this.#firstRefusal) this.#listForbidden(kind);
@@ -147,7 +147,7 @@ export class Pass {
     const aside: Aside = new Map();
     for (const failure of failures.filter(mayPassLater)) {
       const retried = isReading(failure.item) ? "refused.readings" : "refused";
-      const other = isForbidden(failure.error) ? forbiddenKind(kind, this.courier.tag) : retried;
+      const other = isMoot(failure) ? forbiddenKind(kind, this.courier.tag) : retried;
       if (!aside.get(other)?.push(failure.item)) aside.set(other, [failure.item]);
       this.#noteRefusal(failure);
     }

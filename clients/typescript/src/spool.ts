@@ -32,8 +32,8 @@ export const CLAIM_MS = 5000;
 const TEMPORARY_AGE_MAX_MS = 60_000;
 /** The kind of the items that are forbidden to some keys begins with this. The tags of those keys follow. */
 const FORBIDDEN = "refused.for";
-/** The most keys that such a kind names. */
-const TAGS_MAX = 8;
+/** The most keys that such a kind names. The name of a file has at most 255 bytes. */
+const TAGS_MAX = 20;
 /** The kind, and unless the file is open, the Unix milliseconds at which it was named and by whom. */
 const FILE_NAME =
   /^(items|readings|refused(?:\.readings|\.for(?:-[0-9a-f]{8})+)?|temporary)\.(?:open|(\d+)-([0-9a-f]+)-\d+)$/;
@@ -209,6 +209,10 @@ export class Spool {
 
   forbiddenKinds(): Kind[] {
     return [...new Set(this.#names().flatMap(([, kind = ""]) => (kind.startsWith(FORBIDDEN) ? [kind] : [])))];
+  }
+
+  exists(): boolean {
+    return fs.existsSync(this.folder);
   }
 
   hasRefused(): boolean {
@@ -429,10 +433,10 @@ export function isForbiddenTo(kindOrName: string, tag: string): boolean {
   return kindOrName.startsWith(FORBIDDEN) && (kindOrName.split(".")[1] ?? "").split("-").includes(tag);
 }
 
-/** Whether a folder is a spool of these sorted URLs. */
-export function belongsTo(folder: string, urls: readonly string[]): boolean {
+/** Whether a folder is a spool of these sorted URLs, or undefined if it is no spool yet. */
+export function belongsTo(folder: string, urls: readonly string[]): boolean | undefined {
   const text = attempt(["ENOENT", "EACCES"], fs.readFileSync, `${folder}/${MANIFEST}`, "utf8");
-  return String(parseManifest(text ?? "").urls) === String(urls);
+  return text === undefined ? undefined : String(parseManifest(text).urls) === String(urls);
 }
 
 export function listFolder(path: string): string[] {

@@ -122,6 +122,8 @@ pub enum RefusalCode {
     TenantForbidden,
     /// The item's tenant is erased.
     TenantErased,
+    /// The item's time is too far ahead of the service's clock.
+    TimeAhead,
     /// The period begins before this horizon (RFC 3339, UTC).
     ExpiredBefore(String),
 }
@@ -165,6 +167,10 @@ impl ClientError {
                 ..
             }
         )
+    }
+
+    pub(crate) fn is_time_ahead(&self) -> bool {
+        matches!(self, Self::Refused { code, .. } if *code == RefusalCode::TimeAhead)
     }
 
     /// Whether a post was too large (413) or too slow (408). A post of several items is then split
@@ -270,6 +276,7 @@ impl From<ItemError> for ClientError {
             item_errors: Vec::new(),
             code: match error.code.as_str() {
                 "tenant-erased" => RefusalCode::TenantErased,
+                "time-ahead" => RefusalCode::TimeAhead,
                 _ => RefusalCode::Other,
             },
         }

@@ -81,14 +81,17 @@ def _flush(spool: Spool, urls: list[str], is_default: bool) -> bool:
     if (owner := os.stat(os.path.join(spool.folder, MANIFEST)).st_uid) != os.geteuid():
         raise SpoolError(f"the spool {spool.folder} belongs to the user {owner}; flush it as that user")
     # A default spool goes to another service only if the user names its folder.
-    own = None if is_default else spool.folder
-    Client(urls, key=os.environ.get("HEADCOUNT_KEY"), spool=own, retry_for=RETRY_FOR_S).close()
+    own, key = None if is_default else spool.folder, os.environ.get("HEADCOUNT_KEY", "").strip()
+    # The key of one service must not be sent to another.
+    is_of_key = os.path.basename(spool.folder) == _default_spool.name(urls, key)
+    may_send_key = own or is_of_key or os.environ.get("HEADCOUNT_URL", "").rstrip("/") in urls
+    Client(urls, key=key if may_send_key else None, spool=own, retry_for=RETRY_FOR_S).close()
     if spool.has_held():
         raise SpoolError(f"a running client holds items in {spool.folder}, and delivers them itself")
     if spool.ages():
         raise SpoolError(
-            f"items stay in {spool.folder}; set HEADCOUNT_KEY to a key that allows them, "
-            "or name the folder to deliver them to another service"
+            f"items stay in {spool.folder}; set HEADCOUNT_URL to {urls[0]} and HEADCOUNT_KEY to a key that allows "
+            "them, or name the folder to deliver them even to another service"
         )
     return True
 

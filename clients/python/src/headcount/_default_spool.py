@@ -23,7 +23,7 @@ from ._types import SpoolError
 NAME_DIGITS = 32
 TAG_DIGITS = 8
 # A hash, and the id of the service if the writer knew it.
-FOLDER_NAME = re.compile(r"([0-9a-f]{32})(?:\.([0-9a-f]{32}))?")
+FOLDER_NAME = re.compile(r"[0-9a-f]{32}(\.[0-9a-f]{32})?")
 # Short-lived clients in a long outage must not fill the disk.
 BYTES_MAX = 2**30
 # Another client may remove an empty folder under a writer.
@@ -41,14 +41,20 @@ class DefaultSpool:
         self._keyless_name = name(self._urls, "")
         self._own_name = name(self._urls, transport.credential)
         self._opened: dict[str, Spool] = {}
+        # Whether the folders of other keys belong to these URLs.
+        self._has_urls: dict[str, bool] = {}
         weakref.finalize(self, _remove_empty, self._opened)
 
     def existing(self) -> list[str]:
         """List the folders that this client may deliver."""
-        return [folder for folder in all_folders(skips_unreadable=True) if self._may_deliver(folder)]
+        return _list(self._may_deliver, ignored=OSError)
+
+    def service_of(self, folder: str) -> str | None:
+        """Return the parameter `service` for the posts of a folder's items."""
+        return _id_of(folder) or (None if os.path.basename(folder) == self._own_name else "keyed")
 
     def of_this_service(self) -> list[str]:
-        return [folder for folder in self.existing() if service_of(folder) in (None, self._session.service)]
+        return [folder for folder in self.existing() if self.service_of(folder) in (None, self._session.service)]
 
     def open(self, folder: str) -> Spool:
         spool = self._opened[folder] = Spool(folder, self._urls, BYTES_MAX)
@@ -74,12 +80,16 @@ class DefaultSpool:
         _remove_empty(self._opened)
 
     def _may_deliver(self, folder: str) -> bool:
-        if os.path.basename(folder)[:NAME_DIGITS] in (self._keyless_name, self._own_name):
+        own = os.path.basename(folder)
+        if own == self._own_name or own.startswith(f"{self._keyless_name}."):
             return True
-        # The rest was added with a key, for an unknown service. Without a key, this client is likely a test's.
-        with contextlib.suppress(OSError, SpoolError):
-            return self._own_name != self._keyless_name and read_urls(folder) == self._urls
-        return False
+        # Without an id, only a key tells production's items from a test's.
+        if _id_of(folder) or self._keyless_name in (own, self._own_name):
+            return False
+        if folder not in self._has_urls:
+            with contextlib.suppress(OSError, SpoolError):
+                self._has_urls[folder] = read_urls(folder) == self._urls
+        return self._has_urls.get(folder, False)
 
 
 def name(urls: list[str], credential: str) -> str:
@@ -92,17 +102,21 @@ def key_tag(transport: Transport) -> str:
     return name(transport.urls, transport.credential)[:TAG_DIGITS]
 
 
-def service_of(folder: str) -> str | None:
-    return os.path.basename(folder)[NAME_DIGITS + 1 :] or None
-
-
-def all_folders(skips_unreadable: bool = False) -> list[str]:
+def all_folders() -> list[str]:
     """List this user's default spools, of any service."""
+    return _list(lambda folder: os.path.exists(os.path.join(folder, MANIFEST)), ignored=FileNotFoundError)
+
+
+def _id_of(folder: str) -> str:
+    return os.path.basename(folder)[NAME_DIGITS + 1 :]
+
+
+def _list(is_wanted: Callable[[str], bool], ignored: type[OSError]) -> list[str]:
     folders = []
     for root in _roots():
-        with contextlib.suppress(OSError if skips_unreadable else FileNotFoundError, NotADirectoryError):
-            names = sorted(filter(FOLDER_NAME.fullmatch, os.listdir(root)))
-            folders += [folder for it in names if _is_spool(root, folder := os.path.join(root, it))]
+        with contextlib.suppress(ignored, NotADirectoryError):
+            paths = (os.path.join(root, it) for it in sorted(os.listdir(root)) if FOLDER_NAME.fullmatch(it))
+            folders += [folder for folder in paths if is_wanted(folder) and _is_safe(root, folder)]
     return folders
 
 
@@ -124,9 +138,7 @@ def _temporary_root() -> str:
     return os.path.abspath(os.path.join(os.environ.get("TMPDIR") or "/tmp", f"headcount-{os.geteuid()}"))
 
 
-def _is_spool(root: str, folder: str) -> bool:
-    if not os.path.exists(os.path.join(folder, MANIFEST)):
-        return False
+def _is_safe(root: str, folder: str) -> bool:
     return root != _temporary_root() or (_is_private(root) and _is_private(folder))
 
 

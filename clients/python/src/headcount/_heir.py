@@ -8,22 +8,24 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import os
 import time
 from collections.abc import Callable
 
 from ._deadline import Deadline
-from ._default_spool import DefaultSpool, key_tag, service_of
+from ._default_spool import DefaultSpool, key_tag
 from ._delivery import probe
 from ._log import log
 from ._pass import REFUSED_RETRY_S, Pass
 from ._rounds import NEVER, Outcome, Rounds
-from ._transport import BACKOFF_MAX_S, Transport, is_astray
+from ._transport import BACKOFF_MAX_S, PROBLEM_PREFIX, Transport, is_astray
 from ._types import DeadlineError, DeliveryError, Failure, RequestError, SpoolError
 
 # How often a client that delivers looks for items. In a rolling restart, they appear after it was created.
 LOOK_S = 60
 # How long the service may take for the empty post that precedes a folder's items.
 PROBE_MAX_S = 3
+OTHER_SERVICE = PROBLEM_PREFIX + "other-service"
 
 
 class Heir(Rounds):
@@ -33,6 +35,8 @@ class Heir(Rounds):
         self._own_folder = own_folder
         self._tag = key_tag(transport)
         self._looked_at = time.monotonic()
+        # The folders that are not for the service that answered, each with that service and the time of a retry.
+        self._declined: dict[str, tuple[str | None, float]] = {}
         sibling = transport.sibling()
         # So that the client's reads include these items.
         sibling.session = transport.session
@@ -54,14 +58,19 @@ class Heir(Rounds):
                     spool.discard(tenant)
 
     def _folders_to_try(self) -> list[str]:
-        return [it for it in self._default.existing() if it != self._own_folder and self._has_items(it)]
+        folders = (it for it in self._default.existing() if it != self._own_folder and not self._is_declined(it))
+        return list(filter(self._has_items, folders))
+
+    def _is_declined(self, folder: str) -> bool:
+        service, until = self._declined.get(folder, (None, 0))
+        return service == self._transport.session.service and time.monotonic() < until
 
     def _has_items(self, folder: str) -> bool:
         try:
             return self._default.open(folder).has_items_for(self._tag)
         except (OSError, SpoolError):
-            # The round logs why.
-            return True
+            # The round logs why, unless another client has removed the folder.
+            return os.path.exists(folder)
 
     def _has_leftovers(self) -> bool:
         return not self._closed and bool(self._folders_to_try())
@@ -79,10 +88,14 @@ class Heir(Rounds):
             try:
                 outcomes.append(self._deliver_folder(folder))
             except Exception as error:  # Callers wait for this round, whatever went wrong.
+                if not os.path.exists(folder):
+                    continue
                 is_outage = isinstance(error, DeadlineError) or (isinstance(error, RequestError) and error.retryable)
                 note = f"items of an earlier client are not delivered yet, but kept in the spool {folder}: {error}"
                 due = time.monotonic() + (BACKOFF_MAX_S if is_outage else REFUSED_RETRY_S)
                 outcomes.append(Outcome(note=note, due=due))
+                if isinstance(error, RequestError) and error.type == OTHER_SERVICE:
+                    self._declined[folder] = self._transport.session.service, due
                 if is_outage:
                     break
         self._default.remove_empty()
@@ -90,7 +103,7 @@ class Heir(Rounds):
         return outcome._replace(due=NEVER) if self._closed else outcome
 
     def _deliver_folder(self, folder: str) -> Outcome:
-        spool, service = self._default.open(folder), service_of(folder)
+        spool, service = self._default.open(folder), self._default.service_of(folder)
         this = Pass(spool, self._transport, self._batch_size, _log_invalid, service)
         try:
             self._probe(service)

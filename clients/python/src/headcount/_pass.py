@@ -87,7 +87,7 @@ class Pass:
         self._send_sealed(kind, 0)
 
     def _send_forbidden(self) -> None:
-        """A key's tenants and scopes never change, so each key tries an item once."""
+        """A key's tenants never change, so each key tries an item once."""
         for kind in self._spool.forbidden_kinds():
             if not is_forbidden_to(kind, self._tag):
                 self._send_added(kind, 0)
@@ -142,7 +142,7 @@ class Pass:
         invalid = []
         for row, error in result.refused + known:
             if may_pass_later(row, error):
-                other = forbidden_kind(kind, self._tag) if is_forbidden(error) else REFUSED[kind_of(row)]
+                other = forbidden_kind(kind, self._tag) if is_moot(error) else REFUSED[kind_of(row)]
                 aside.setdefault(other, []).append(row)
                 self._note_refusal(row, error)
             else:

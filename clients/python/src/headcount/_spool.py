@@ -42,8 +42,8 @@ CLAIM_S = 5
 TEMPORARY_AGE_MAX_S = 60
 # The kind of the items that are forbidden to some keys begins with this. The tags of those keys follow.
 FORBIDDEN = "refused.for"
-# The most keys that such a kind names.
-TAGS_MAX = 8
+# The most keys that such a kind names. The name of a file has at most 255 bytes.
+TAGS_MAX = 20
 # The kind, and unless the file is open, the Unix milliseconds at which it was named and by whom.
 FILE_NAME = re.compile(
     r"(items|readings|refused|refused\.readings|refused\.for(?:-[0-9a-f]{8})+|temporary)"

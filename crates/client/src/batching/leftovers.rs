@@ -9,10 +9,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::delivery::{Action, Outcome, deliver, probe};
-use super::spool::{Spool, service_of};
+use super::delivery::{Action, Outcome, Refusal, deliver, probe};
+use super::spool::Spool;
 use super::spool_files::{self, Taken, append, remove_if_empty, take};
 use super::transport::Transport;
 use super::types::Entry;
@@ -25,25 +25,37 @@ const PROBE_MAX: Duration = Duration::from_secs(3);
 /// The pause after a post that the key's rate limit has refused.
 const RATE_LIMIT_PAUSE: Duration = Duration::from_secs(1);
 
+/// How long a folder is left alone after the service that still answers has declined it.
+const DECLINED_RETRY: Duration = Duration::from_mins(1);
+
+/// The folders that were not for the service that answered, each with that service and the time.
+pub(super) type Declined = BTreeMap<PathBuf, (Option<String>, Instant)>;
+
 /// Tries each file once, except for those that `is_own`. Returns whether the service has answered
 /// for all of them.
 pub(super) async fn deliver_leftovers(
     transport: &Transport,
     spool: &Spool,
+    declined: &mut Declined,
     is_own: impl Fn(&Path) -> bool,
 ) -> bool {
-    let mut is_done = true;
-    for folder in spool.folders() {
+    let service = transport.service();
+    declined.retain(|_, (by, at)| *by == service && at.elapsed() < DECLINED_RETRY);
+    let (mut is_done, mut folders) = (declined.is_empty(), spool.folders());
+    folders.retain(|folder| !declined.contains_key(folder));
+    for folder in folders {
         let mut files = spool_files::list(&folder);
         files.retain(|file| !is_own(file) && !spool_files::is_forbidden_to(file, spool.tag()));
-        let once = transport.for_leftovers(service_of(&folder));
+        let once = transport.for_leftovers(spool.service_of(&folder));
         let delivered = deliver_files(&once, spool, &files).await;
         remove_if_empty(&folder);
         if let Err(error) = delivered {
-            let folder = folder.display();
-            (transport.warnings.outage).log(format_args!("items stay in {folder}: {error}"));
+            let shown = folder.display();
+            (transport.warnings.outage).log(format_args!("items stay in {shown}: {error}"));
             if error.is_retryable() {
                 return false;
+            } else if matches!(error, ClientError::Refused { status: 409, .. }) {
+                declined.insert(folder, (transport.service(), Instant::now()));
             }
             is_done = false;
         }
@@ -94,11 +106,13 @@ async fn deliver_at_rate(transport: &Transport, entries: &[Entry]) -> Result<Out
 /// Sets aside the items that may pass later, and deletes their file.
 fn settle(spool: &Spool, taken: &Taken, outcome: &Outcome) -> io::Result<()> {
     let mut aside = BTreeMap::<_, Vec<_>>::new();
-    for refusal in outcome.refused.iter().filter(|it| it.may_pass_later()) {
-        let kind = if refusal.error.is_foreign() {
-            spool_files::refused_kind(&refusal.entry).to_owned()
-        } else {
+    // The service's clock may be the wrong one, and no caller is left to judge that.
+    let stays = |it: &&Refusal| it.may_pass_later() || it.error.is_time_ahead();
+    for refusal in outcome.refused.iter().filter(stays) {
+        let kind = if refusal.error.is_moot() {
             spool_files::forbidden_kind(&taken.kind, spool.tag())
+        } else {
+            spool_files::refused_kind(&refusal.entry).to_owned()
         };
         aside.entry(kind).or_default().push(&refusal.entry);
     }
@@ -125,7 +139,11 @@ fn settle(spool: &Spool, taken: &Taken, outcome: &Outcome) -> io::Result<()> {
 /// Takes a tenant's items out of all files that `service` may get, and that no live client holds.
 pub(super) fn discard(spool: &Spool, service: Option<&str>, tenant: &str) -> io::Result<()> {
     let mut folders = spool.folders();
-    folders.retain(|folder| service_of(folder).is_none_or(|its| Some(its) == service));
+    folders.retain(|folder| {
+        spool
+            .service_of(folder)
+            .is_none_or(|its| Some(its) == service)
+    });
     for folder in folders {
         for path in spool_files::list(&folder) {
             let Some(taken) = take(&path)? else { continue };

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::concern::Concern;
 use super::delivery::{Outcome, Refusal};
-use super::leftovers::{deliver_leftovers, discard};
+use super::leftovers::{Declined, deliver_leftovers, discard};
 use super::spool::Spool;
 use super::spool_files::{Shelf, remove_if_empty};
 use super::transport::Transport;
@@ -114,8 +114,8 @@ pub(super) struct Queue {
     pub state: Mutex<State>,
     changed: Notify,
     spool: Spool,
-    /// Whether the default spool may still have items of earlier clients.
-    has_leftovers: tokio::sync::Mutex<bool>,
+    /// `None` once the default spool has no items of earlier clients.
+    leftovers: tokio::sync::Mutex<Option<Declined>>,
     /// Starts a task that delivers the queue.
     spawn_sender: fn(Arc<Self>),
 }
@@ -127,7 +127,7 @@ impl Queue {
             state: Mutex::default(),
             changed: Notify::new(),
             spool,
-            has_leftovers: true.into(),
+            leftovers: Some(Declined::new()).into(),
             spawn_sender,
         }
     }
@@ -213,14 +213,16 @@ impl Queue {
 
     /// Makes one attempt, or joins the running one. Returns whether no leftovers remain.
     async fn deliver_leftovers(&self) -> bool {
-        let Ok(mut has_leftovers) = self.has_leftovers.try_lock() else {
-            return !*self.has_leftovers.lock().await;
+        let Ok(mut leftovers) = self.leftovers.try_lock() else {
+            return self.leftovers.lock().await.is_none();
         };
-        if *has_leftovers {
-            let is_own = |path: &Path| self.state.lock().copy.iter().any(|own| own == path);
-            *has_leftovers = !deliver_leftovers(&self.transport, &self.spool, is_own).await;
+        let is_own = |path: &Path| self.state.lock().copy.iter().any(|own| own == path);
+        if let Some(declined) = &mut *leftovers
+            && deliver_leftovers(&self.transport, &self.spool, declined, is_own).await
+        {
+            *leftovers = None;
         }
-        !*has_leftovers
+        leftovers.is_none()
     }
 
     /// Waits until everything added so far has settled, and leaves the failures to a flush.

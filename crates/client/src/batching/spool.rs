@@ -119,19 +119,25 @@ impl Spool {
         )
     }
 
-    /// A folder with another hash has what was added with a key, for an unknown service. Without a
-    /// key, this client is likely a test's.
-    fn may_deliver(&self, folder: &Path) -> bool {
-        let hash = folder.file_stem().unwrap_or_default();
-        let has_key = self.own_name != self.keyless_name;
-        (hash == self.keyless_name.as_str() || (has_key && hash.len() == NAME_DIGITS))
-            && urls_of(folder).is_some_and(|urls| urls == self.urls)
+    /// The parameter `service` for the posts of a folder's items.
+    pub(super) fn service_of<'f>(&self, folder: &'f Path) -> Option<&'f str> {
+        let id = folder.extension().and_then(|it| it.to_str());
+        id.or((!folder.ends_with(&self.own_name)).then_some("keyed"))
     }
-}
 
-/// The service that a folder's items are for, if their client knew it.
-pub(super) fn service_of(folder: &Path) -> Option<&str> {
-    folder.extension()?.to_str()
+    fn may_deliver(&self, folder: &Path) -> bool {
+        let has_urls = || urls_of(folder).is_some_and(|urls| urls == self.urls);
+        let hash = folder.file_stem().unwrap_or_default();
+        let (is_keyless, has_id) = (
+            hash == self.keyless_name.as_str(),
+            folder.extension().is_some(),
+        );
+        if folder.ends_with(&self.own_name) || (is_keyless && has_id) {
+            return has_urls() || spool_files::is_unbound(folder);
+        }
+        // Without an id, only a key tells production's items from a test's.
+        !has_id && !is_keyless && self.own_name != self.keyless_name && has_urls()
+    }
 }
 
 fn name(urls: &BTreeSet<String>, secret: &str) -> String {

@@ -44,8 +44,8 @@ const REFUSED: [&str; 2] = ["refused", "refused.readings"];
 /// The kind of the items that are forbidden to some keys begins with this. Their tags follow.
 const FORBIDDEN: &str = "refused.for-";
 
-/// The most keys that such a kind names.
-const TAGS_MAX: usize = 8;
+/// The most keys that such a kind names. The name of a file has at most 255 bytes.
+const TAGS_MAX: usize = 20;
 
 /// The URLs that a folder belongs to, if it is a spool of this version.
 pub(super) fn urls_of(folder: &Path) -> Option<BTreeSet<String>> {
@@ -58,9 +58,14 @@ pub(super) fn urls_of(folder: &Path) -> Option<BTreeSet<String>> {
     (manifest.version == VERSION).then_some(manifest.urls)
 }
 
+/// Whether a folder has no manifest, as after a crash during its removal.
+pub(super) fn is_unbound(folder: &Path) -> bool {
+    !folder.join(MANIFEST).exists()
+}
+
 /// Makes a folder a spool, unless it is one.
 pub(super) fn bind(folder: &Path, urls: &BTreeSet<String>) -> io::Result<()> {
-    if folder.join(MANIFEST).exists() {
+    if !is_unbound(folder) {
         return Ok(());
     }
     let manifest = json!({"version": VERSION, "urls": urls});
