@@ -2,6 +2,7 @@
 //!
 //! Invariant: boundary k is `from` plus k steps, never the one before plus a step, so the 31st
 //! survives February. For events every boundary is on a quarter-hour, or the period is refused.
+//! Only an end that is about now, or later, is rounded up.
 
 use std::borrow::Cow;
 use std::num::NonZero;
@@ -14,6 +15,9 @@ use thiserror::Error;
 
 use crate::event_time::{EARLIEST, TimeError, Written, fraction_of, milliseconds_of, parse_unix};
 use headcount_model::{BUCKETS_MAX, Period, QUARTER_SECONDS, Quarter};
+
+/// How long ago an end may be, and still mean the present: clocks differ, and requests are retried.
+const ABOUT_NOW_SECONDS: i64 = 5 * 60;
 
 /// The length of a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -210,7 +214,7 @@ impl Schedule {
         let from = moment("from", asked.from, zone, resolution)?;
         let present = Quarter::nearest(now + QUARTER_SECONDS).start_seconds();
         let to = match asked.to {
-            Some(to) => moment("to", to, zone, resolution)?.instant,
+            Some(to) => end(to, zone, resolution, now)?,
             None => Timestamp::from_second(present).unwrap_or(Timestamp::MAX),
         };
         if to <= from.instant {
@@ -369,6 +373,23 @@ fn doubt(asked: Asked<'_>, boundaries: &[Timestamp]) -> Option<&'static str> {
         begins_month && of_to == Some(None)
     };
     is_doubtful.then_some(LOCAL_MIDNIGHT)
+}
+
+/// Reads `to`. A program that asks for the events until now means those of this quarter-hour too.
+fn end(
+    text: &str,
+    zone: &TimeZone,
+    resolution: Resolution,
+    now: i64,
+) -> Result<Timestamp, ScheduleError> {
+    let exact = moment("to", text, zone, Resolution::Millisecond)?.instant;
+    if resolution == Resolution::Millisecond || exact.as_second() < now - ABOUT_NOW_SECONDS {
+        return Ok(moment("to", text, zone, resolution)?.instant);
+    }
+    let quarters =
+        (exact.as_millisecond().cast_unsigned()).div_ceil(1_000 * QUARTER_SECONDS as u64);
+    Timestamp::from_second(quarters.cast_signed() * QUARTER_SECONDS)
+        .map_err(|_| ScheduleError::Late("to"))
 }
 
 /// Reads `from` or `to`.

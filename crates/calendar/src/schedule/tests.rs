@@ -207,11 +207,24 @@ fn a_boundary_off_a_quarter_hour_is_refused_with_the_nearest_ones() {
             "{error}"
         );
     }
-    let error = error("2025-05-01", "2025-05-01T23:59:59Z", "", "UTC");
+    let error = error("2025-05-01", "2025-05-01T12:01:59Z", "", "UTC");
     assert!(
-        error.starts_with("to is") && error.ends_with("2025-05-02T00:00:00Z"),
+        error.starts_with("to is") && error.ends_with("2025-05-01T12:15:00Z"),
         "{error}"
     );
+}
+
+#[test]
+fn an_end_that_is_about_now_or_later_is_rounded_up() {
+    for (to, rounded) in [
+        ("2025-05-01T12:02:00Z", "2025-05-01T12:15:00Z"),
+        ("1746101220123", "2025-05-01T12:15:00Z"),
+        ("2025-05-01T12:15:00Z", "2025-05-01T12:15:00Z"),
+        ("2025-05-01T12:15:00.001Z", "2025-05-01T12:30:00Z"),
+        ("2025-05-01T23:59:59Z", "2025-05-02T00:00:00Z"),
+    ] {
+        assert_eq!(boundaries("2025-05-01", to, "", "UTC")[1], rounded);
+    }
 }
 
 #[test]
