@@ -71,7 +71,7 @@ pub(crate) struct KeysFileArgs {
 /// Where a command finds API keys.
 #[derive(Debug, Args)]
 pub(crate) struct KeysPlaceArgs {
-    /// Data directory of the service. Defaults to ./headcount-data, if a service has used that.
+    /// Data directory of the service. Defaults to ./headcount-data, if a service is running there.
     #[arg(long, env, value_name = "DIRECTORY", default_value = "",
           value_parser = optional(values::directory))]
     pub data_dir: Maybe<PathBuf>,

@@ -13,7 +13,8 @@ use headcount_data_dir::key_markers::are_elsewhere;
 use headcount_data_dir::partition_dirs::{is_used, part_dirs, whole_of};
 use headcount_keys::KeyFile;
 use headcount_model::{KEYS_FILE, shell_word};
-use headcount_store::data_dir::LOCAL_COUNTER;
+use headcount_store::StoreError;
+use headcount_store::data_dir::{LOCAL_COUNTER, ReadOnlyDir};
 use headcount_store::origin::of_dir;
 
 /// Maximum number of entries of a directory that are searched for a data directory.
@@ -28,6 +29,12 @@ pub(crate) enum KeysPlaceError {
          directory with --data-dir, also before its first start, or its file with --keys-file"
     )]
     UnusedDefault,
+    /// No flag names a place, and the default directory may be left from a trial.
+    #[error(
+        "no service is running in {DEFAULT_DATA_DIR}, so the one that you mean may have another \
+         directory; name its directory with --data-dir, or its file with --keys-file"
+    )]
+    IdleDefault,
     /// The directory is unused, but a similar path is a data directory.
     #[error(
         "no service has used {}, but one has used {}; correct --data-dir. For a new service, name \
@@ -79,6 +86,19 @@ pub(crate) fn keys_file(args: &KeysPlaceArgs) -> Result<KeyFile, KeysPlaceError>
         return Err(KeysPlaceError::NearMiss { named: dir, used });
     }
     Ok(KeyFile::new(dir.join(KEYS_FILE)))
+}
+
+/// Like [`keys_file`], for a change that must reach the service, or else leave it open.
+///
+/// # Errors
+/// Also if nothing shows that the default directory is the one that is meant.
+pub(crate) fn keys_file_to_change(args: &KeysPlaceArgs) -> Result<KeyFile, KeysPlaceError> {
+    let (file, dir) = (keys_file(args)?, Path::new(DEFAULT_DATA_DIR));
+    let is_named = args.keys.keys_file.is_some() || args.data_dir.is_some();
+    let is_in_use = |dir: PathBuf| matches!(ReadOnlyDir::open(&dir), Err(StoreError::InUse { .. }));
+    let mut stores = [dir.to_owned()].into_iter().chain(part_dirs(dir));
+    (is_named || stores.any(is_in_use)).ok_or(KeysPlaceError::IdleDefault)?;
+    Ok(file)
 }
 
 fn check_used(dir: &Path) -> Result<(), KeysPlaceError> {

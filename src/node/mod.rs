@@ -27,7 +27,7 @@ pub(crate) use headcount_log_amqp::SealOptions;
 pub(crate) use headcount_runtime::writeback::SyncingWriter;
 pub(crate) use headcount_store::disk::{BackupSummary, Salvaged};
 pub(crate) use headcount_store::verify::Recount;
-pub(crate) use keys_place::{KeysPlaceError, keys_file};
+pub(crate) use keys_place::{KeysPlaceError, keys_file, keys_file_to_change};
 pub(crate) use operator::{remake_queue, remove_counter, seal_cluster, skip_poison};
 pub(crate) use reload::expiry::Expiry;
 pub(crate) use serve::serve;

@@ -13,7 +13,7 @@ use thiserror::Error;
 use crate::cli::output::print::{print, print_error, print_json};
 use crate::cli::output::table::table;
 use crate::config::KeysPlaceArgs;
-use crate::node::{KeysPlaceError, keys_file};
+use crate::node::{KeysPlaceError, keys_file, keys_file_to_change};
 use headcount_keys::{AccessKey, KeyFileError, KeyLimits, KeyScope, NewKey, WrongKey};
 use headcount_model::TenantName;
 
@@ -249,7 +249,7 @@ fn add(args: &AddKeyArgs, now_ms: u64) -> Result<bool, KeyError> {
         },
     }
     .make()?;
-    let file = keys_file(&args.file)?;
+    let file = keys_file_to_change(&args.file)?;
     // A file whose keys were all revoked has locked the service already.
     let is_first = !file.path().exists();
     file.add(key)?;
@@ -326,7 +326,7 @@ fn row(key: &AccessKey, now_ms: u64) -> [String; 5] {
 }
 
 fn revoke(args: &RevokeKeyArgs) -> Result<bool, KeyError> {
-    let file = keys_file(&args.file)?;
+    let file = keys_file_to_change(&args.file)?;
     let left = file.revoke(&args.name)?;
     let path = file.path().display();
     Ok(print(&match left {

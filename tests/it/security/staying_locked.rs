@@ -170,7 +170,12 @@ fn key_commands_refuse_a_directory_where_no_service_reads_keys() {
     for right in ["srv/data2", "new/data", "./headcount-data"] {
         assert_output(dir, &format!("{key_add} --data-dir {right}"), 0, "hck_");
     }
-    drop(Node::start_in(&dir.join("headcount-data"), &[]));
+    let trial = Node::start_in(&dir.join("headcount-data"), &[]);
+    assert_output(dir, "key add app --scope write", 0, "hck_");
+    drop(trial);
+    for change in ["key add late --scope write", "key revoke app"] {
+        assert_output(dir, change, 1, "no service is running in ./headcount-data");
+    }
     assert_output(dir, "key list", 0, "ops");
 
     fs::write(dir.join("settings.toml"), "data_dir = 'srv/data'").expect("written");
