@@ -268,17 +268,23 @@ pub(super) struct ItemError {
     code: String,
 }
 
+impl ItemError {
+    pub(super) fn is_erased(&self) -> bool {
+        self.code == "tenant-erased"
+    }
+}
+
 impl From<ItemError> for ClientError {
     fn from(error: ItemError) -> Self {
         Self::Refused {
             status: 422,
-            detail: error.detail,
             item_errors: Vec::new(),
             code: match error.code.as_str() {
-                "tenant-erased" => RefusalCode::TenantErased,
+                _ if error.is_erased() => RefusalCode::TenantErased,
                 "time-ahead" => RefusalCode::TimeAhead,
                 _ => RefusalCode::Other,
             },
+            detail: error.detail,
         }
     }
 }

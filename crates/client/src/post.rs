@@ -54,6 +54,8 @@ pub struct ReadingsOutcome {
     /// How many accepted readings are dated before the horizon, and so count in no period. Known
     /// whenever [`PostOutcome::misses`] is.
     pub expired: Option<u64>,
+    /// The indexes of the [`PostOutcome::item_errors`] whose tenant is erased.
+    pub erased: Vec<usize>,
 }
 
 /// A post that was not acknowledged.
@@ -155,8 +157,23 @@ impl PublicClient {
         body: Bytes,
         partial: bool,
     ) -> Result<ReadingsOutcome, FailedPost> {
-        let accepted = self.send_post(PostKind::Readings, body, partial).await?;
+        self.post_detailed(PostKind::Readings, body, partial).await
+    }
+
+    /// Like [`Self::post`], with the details of [`Self::post_readings_detailed`].
+    ///
+    /// # Errors
+    /// [`FailedPost`].
+    pub async fn post_detailed(
+        &self,
+        kind: PostKind,
+        body: Bytes,
+        partial: bool,
+    ) -> Result<ReadingsOutcome, FailedPost> {
+        let accepted = self.send_post(kind, body, partial).await?;
+        let erased = accepted.errors.iter().filter(|error| error.is_erased());
         Ok(ReadingsOutcome {
+            erased: erased.map(|error| error.index).collect(),
             // A service that counts misses omits a count of 0.
             expired: accepted.expired.or(accepted.conflicting.and(Some(0))),
             post: accepted.outcome(),

@@ -430,6 +430,13 @@ pub(super) struct Answer {
 }
 
 impl Answer {
+    /// The id of the service that has answered, unless it is malformed or absent.
+    pub(super) fn service_id(&self) -> Option<&str> {
+        const DIGITS: usize = 32;
+        let id = self.headers.get("Headcount-Service")?.to_str().ok()?;
+        (id.len() == DIGITS && id.bytes().all(|it| it.is_ascii_hexdigit())).then_some(id)
+    }
+
     pub(super) fn decode<T: DeserializeOwned>(&self) -> Result<T, ClientError> {
         self.check()?;
         serde_json::from_slice(&self.body)

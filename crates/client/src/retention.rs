@@ -4,7 +4,7 @@
 
 use serde::Deserialize;
 
-use super::error::ClientError;
+use super::error::{ClientError, no_answer};
 use super::public::{PublicClient, endpoint};
 
 pub(super) const PATH: &str = "expire";
@@ -34,6 +34,18 @@ impl PublicClient {
         let get = self.http.get(endpoint(&self.base, PATH)?);
         let query = [("consistency", self.lookup_consistency)];
         self.ask(get.query(&query)).await
+    }
+
+    /// Returns the service's id, which a restored copy keeps. There is none if a proxy drops the
+    /// header `Headcount-Service`.
+    ///
+    /// # Errors
+    /// [`ClientError`], if there is no response.
+    pub async fn service_id(&self) -> Result<Option<String>, ClientError> {
+        // Every response has the header, and this route is cheap.
+        let answer = self.send(self.http.get(endpoint(&self.base, PATH)?)).await;
+        let answer = answer.map_err(|error| no_answer(&error))?;
+        Ok(answer.service_id().map(str::to_owned))
     }
 
     /// Permanently expires all tenants' readings dated before `before`: a time with an offset, or a

@@ -10,8 +10,6 @@ use crate::public::Answer;
 /// Maximum length of all tokens with their commas: proxies limit headers and URLs to about 8 KiB.
 const TOKENS_CHARS_MAX: usize = 4_000;
 
-const SERVICE_ID_DIGITS: usize = 32;
-
 #[derive(Default)]
 pub(super) struct Session {
     /// The tokens, oldest first.
@@ -58,12 +56,7 @@ impl Session {
     /// inherit its items.
     pub(super) fn note_service(&mut self, answer: &Answer) {
         if (answer.status.is_success() || self.service.is_none())
-            && let Some(Ok(id)) = answer
-                .headers
-                .get("Headcount-Service")
-                .map(|it| it.to_str())
-            && id.len() == SERVICE_ID_DIGITS
-            && id.bytes().all(|it| it.is_ascii_hexdigit())
+            && let Some(id) = answer.service_id()
         {
             self.service = Some(id.to_owned());
         }
