@@ -23,7 +23,7 @@ const DURATION: &str = "is a duration, whose unit is not guessed; export it as a
     of seconds";
 pub(crate) const MISFIT: &str = "does not fit --decimal; check the flag, or correct the value";
 /// The remedy for several currencies in one meter.
-pub const ONE_CURRENCY: &str = "load each currency by itself, into a meter of its own";
+pub(crate) const ONE_CURRENCY: &str = "load each currency by itself, into a meter of its own";
 pub(crate) const TOO_LARGE: &str = "must be above -10^20 and below 10^20; use a larger unit";
 
 /// Parses a value that the file format stores with a numeric type.

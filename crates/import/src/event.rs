@@ -42,7 +42,7 @@ pub enum Event<'a> {
         /// The reading.
         reading: Reading<'a>,
     },
-    /// A row that is left out: by [`crate::Options::nulls`], or as the last row of totals.
+    /// A row that is left out: by [`crate::Options::nulls`], or as a total or a footer.
     Null,
     /// An amount of the row that the next `Null` reports, if that row lacks its id or tenant.
     LeftOut {
@@ -69,14 +69,21 @@ pub enum Event<'a> {
         /// The flag that says the same.
         flag: &'a str,
     },
-    /// A currency of a file's amounts. All those of one `meter` in a load must agree.
-    Currency {
-        /// The line that shows the currency.
+    /// The unit of amounts in the next reading.
+    Unit {
+        /// Where its row begins.
         line: u64,
-        /// The meter whose amount shows it; `None` for a column of currencies.
-        meter: Option<&'a str>,
-        /// Its symbol or code.
-        currency: &'a str,
+        /// The unit.
+        unit: Unit<'a>,
+    },
+    /// No row of a JSON file has a field that the options name. Another file may.
+    NoField {
+        /// The first row's line.
+        line: u64,
+        /// The field.
+        name: &'a str,
+        /// The error, if no file has the field.
+        why: &'a str,
     },
     /// A pipe's rows wait from here on, until a column's spelling is settled.
     Waiting {
@@ -134,6 +141,24 @@ pub struct Reading<'a> {
     pub values: &'a [Option<Decimal>],
     /// A text for each of [`ReadingOptions::dimensions`]; empty if the dimension is absent.
     pub dimensions: &'a [Cow<'a, str>],
+    /// Whether the row is a post or an export, whose names no spreadsheet has changed.
+    pub has_exact_names: bool,
+    /// Whether the row has no id, and a cell with the word `Total`.
+    pub says_total: bool,
+}
+
+/// A currency, or what else keeps amounts from being added up. All units of one `tenant` and
+/// `meter` in a load must agree.
+#[derive(Debug, Clone, Copy)]
+pub struct Unit<'a> {
+    /// The tenant of the row.
+    pub tenant: &'a str,
+    /// The meter whose amount shows the unit; empty for a column of units.
+    pub meter: &'a str,
+    /// Its symbol or code.
+    pub name: &'a str,
+    /// What to do if units differ.
+    pub remedy: &'static str,
 }
 
 /// How a file is read.
@@ -265,12 +290,12 @@ pub enum Problem {
     /// A cell of a pipe is spelt unlike the rows before it, as the text says.
     #[error("{0}")]
     Contradiction(String),
-    /// The row has totals, and is not the last: its quoted label or amount.
+    /// The row has an amount, but no time, as the inner problem says. The text is its first cell.
     #[error(
-        "{0} marks a row of subtotals or totals, whose amounts would count twice; remove such \
-         rows. An ordinary row needs a time, and --literal with its label if it has one"
+        "{0}. The row {1} is no total either, because the rows with a time have another sum; \
+         correct or remove it"
     )]
-    Subtotals(String),
+    NoTotal(Box<Problem>, String),
 }
 
 impl Problem {
@@ -286,7 +311,7 @@ impl Problem {
             Self::Cell(what, _, why) => format!("a {what} {why}"),
             Self::Suspect(what, _, suspect) => format!("{what} {}", suspect.text()),
             Self::Contradiction(_) => "spelt unlike the rows before it".to_owned(),
-            Self::Subtotals(_) => "a row of subtotals".to_owned(),
+            Self::NoTotal(problem, _) => problem.kind(),
             other => other.to_string(),
         }
     }

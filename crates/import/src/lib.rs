@@ -25,7 +25,6 @@ mod folder;
 mod hint;
 mod joined;
 mod json;
-mod label;
 mod names;
 mod narrow;
 mod options;
@@ -45,6 +44,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod time;
+mod total;
 mod unused;
 mod value;
 mod warning;
@@ -52,8 +52,7 @@ mod warning;
 use std::fs::File;
 use std::io::Read;
 
-pub use amount::ONE_CURRENCY;
-pub use event::{Detected, Event, Problem, ReadError, Reading};
+pub use event::{Detected, Event, Problem, ReadError, Reading, Unit};
 pub use folder::{Part, parts};
 pub use options::{
     Encoding, Format, NamedColumn, Options, Quotes, ReadingOptions, parse_delimiter, parse_encoding,
@@ -64,6 +63,7 @@ pub use shown::{Shown, ShownTime};
 pub use sort::{Sorter, sorter};
 pub use suspect::Suspect;
 pub use time::{TimeFault, TimeFormat, TimeOptions, TimeSuffix};
+pub use total::{is_near, says_total};
 pub use warning::Warning;
 
 /// Maximum size of a row in bytes, far more than an item needs.

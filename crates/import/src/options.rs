@@ -109,7 +109,7 @@ pub struct Options {
     /// Texts that count as written, although they look like nulls, errors, totals or rounded
     /// numbers.
     pub literals: Vec<String>,
-    /// If set, the rows are readings.
+    /// If set, the rows are readings. Headcount's exports and rows with `values` are so anyway.
     pub readings: Option<ReadingOptions>,
     /// Whether the rows are to be voided. They then come with what they [show](crate::Shown), and
     /// the names in Headcount's own CSV exports are unescaped.
@@ -158,7 +158,7 @@ pub struct ReadingOptions {
     pub revision: Option<u64>,
     /// Alternatively, the revision column: a whole number, or a time taken as Unix microseconds.
     pub revision_column: Option<String>,
-    /// Whether the rows are JSON in the form of a post, each with its own meters and dimensions.
+    /// Whether the rows are in the form of a post or an export, and name their own meters.
     pub as_posted: bool,
 }
 
@@ -280,10 +280,31 @@ impl Options {
         self.literals.iter().any(|text| text.as_bytes() == cell)
     }
 
+    pub(crate) fn value_columns(&self) -> &[NamedColumn] {
+        (self.readings.as_ref()).map_or(&[], |readings| &readings.values)
+    }
+
     pub(crate) fn meters(&self) -> usize {
-        self.readings
-            .as_ref()
-            .map_or(0, |readings| readings.values.len())
+        self.value_columns().len()
+    }
+
+    /// The options for rows that turn out to be readings; `None` if the flags say what they are.
+    pub(crate) fn for_readings(&self) -> Option<Self> {
+        // A void reads the time among the cells that its rows show.
+        let time = (!self.for_void).then(|| TimeOptions {
+            column: "time".to_owned(),
+            zone: None,
+            format: None,
+            suffix: None,
+        });
+        (self.readings.is_none() && self.id_column.is_none()).then(|| Self {
+            time: self.time.clone().or(time),
+            readings: Some(ReadingOptions {
+                as_posted: !self.for_void,
+                ..ReadingOptions::default()
+            }),
+            ..self.clone()
+        })
     }
 
     #[inline]

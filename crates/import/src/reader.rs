@@ -9,7 +9,6 @@ use std::io::{Read, Seek};
 use crate::archive::{self, Archive, Member};
 use crate::buffer::Buffer;
 use crate::hint::ARGUMENTS_MAX;
-use crate::json::posted::NOT_JSON;
 use crate::path_columns::PathColumns;
 use crate::quote::shown;
 use crate::rows::Rows;
@@ -38,9 +37,11 @@ pub fn read(
 ) -> Result<(), ReadError> {
     let mut path = part.map(|part| part.columns.clone()).unwrap_or_default();
     path.arguments = arguments.iter().take(ARGUMENTS_MAX + 1).cloned().collect();
+    let for_readings = options.for_readings();
     let source = Source {
         name,
         options,
+        for_readings: for_readings.as_ref(),
         path: &path,
         is_member: false,
         earlier: Earlier::Unknown,
@@ -140,9 +141,6 @@ fn read_file(
         };
         why.map_or(Ok(()), |why| Err(ReadError::File(why.to_owned())))?;
     }
-    if source.options.as_posted() {
-        return Err(ReadError::File(NOT_JSON.to_owned()));
-    }
     let mut rows = Rows::new(source, sink);
     rows.detected.compression = compression;
     let read = binary::read(format, file, &mut rows);
@@ -156,10 +154,6 @@ fn read_text(text: &mut Buffer<'_>, rows: &mut Rows<'_>) -> Result<(), ReadError
     }
     let format = match rows.options.format {
         Some(Format::Ndjson | Format::Json) => None,
-        named if rows.options.as_posted() => match text.head()?.trim_ascii_start().first() {
-            None | Some(b'{' | b'[') if named.is_none() => None,
-            _ => return Err(ReadError::File(NOT_JSON.to_owned())),
-        },
         _ => table::detect::row_format(text, rows)?,
     };
     match format {

@@ -11,6 +11,7 @@ use headcount_model::BYTE_ORDER_MARK;
 use crate::rows::Rows;
 use crate::seekable::no_copy;
 use crate::seen_rows::{ROWS_MAX, SeenRows};
+use crate::total::says_total;
 use crate::value::Value;
 use crate::{ROW_BYTES_MAX, ReadError};
 
@@ -109,7 +110,7 @@ fn with_invalid_bytes(decoded: &[u8]) -> Vec<u8> {
 impl Rows<'_> {
     /// Hashes the cells of the next row, plus the path columns whose names the row lacks.
     pub(crate) fn hash_row(&mut self, mut cells: Cells) {
-        self.find_label(cells.iter().map(|[_, text]| text));
+        self.context.says_total = cells.iter().any(|[_, text]| says_total(text));
         for (name, value) in self.path.all() {
             let name = plain_name(name.as_bytes());
             if cells.iter().all(|[own, _]| !own.eq_ignore_ascii_case(name)) {

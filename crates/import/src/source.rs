@@ -25,6 +25,8 @@ pub(crate) enum Earlier<'a> {
 pub(crate) struct Source<'a> {
     pub name: &'a str,
     pub options: &'a Options,
+    /// [`Options::for_readings`].
+    pub for_readings: Option<&'a Options>,
     pub path: &'a PathColumns,
     /// Whether the file is in an archive.
     pub is_member: bool,

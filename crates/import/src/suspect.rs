@@ -5,7 +5,6 @@
 use headcount_model::shell_flag;
 
 use crate::amount::is_rounded;
-use crate::label::Label;
 use crate::options::Role;
 use crate::quote::shown;
 use crate::warning::after_digits;
@@ -57,17 +56,6 @@ impl Suspect {
         }
         (Self::is_null(value).then_some(Self::Null))
             .or(is_error_cell(value).then_some(Self::ErrorCell))
-    }
-
-    /// [`Self::Total`] for `Summe` or `Total users: 3`. No real id is like that, whereas a tenant
-    /// may well be.
-    #[inline]
-    pub(crate) fn of_id(value: &str) -> Option<Self> {
-        let label = Label::of(value.as_bytes())?;
-        let count = value
-            .rsplit_once(": ")
-            .and_then(|(_, end)| after_digits(end));
-        (label == Label::Whole || count == Some("")).then_some(Self::Total)
     }
 
     #[inline]

@@ -60,6 +60,21 @@ impl Value<'_> {
         })
     }
 
+    /// Whether it has no text, or is null or missing.
+    pub(crate) fn is_empty(&self) -> bool {
+        matches!(self, Self::Null | Self::Missing)
+            || matches!(self, Self::Text(it) if it.is_empty())
+    }
+
+    /// Whether it is meant as a time or an amount, even if it is malformed.
+    #[inline]
+    pub(crate) fn has_digit(&self) -> bool {
+        match self {
+            Self::Text(text) => text.iter().any(u8::is_ascii_digit),
+            other => !other.is_empty(),
+        }
+    }
+
     /// Its text, unless that is empty.
     pub(crate) fn filled(&self) -> Option<&[u8]> {
         match self {

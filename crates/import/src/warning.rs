@@ -6,10 +6,8 @@ use headcount_model::shell_flag;
 
 use crate::quote::shown;
 
-const LABEL: &str = "looks like a row of totals, but has a time and is not the sum of the rows \
-    above, so it counts; if it is one, remove it from the file";
-const TOTALS: &str = "marks the last row as one of totals, which is left out. An ordinary row \
-    needs a time, and --literal with its label if it has one";
+const TOTALS: &str = "is left out as a total or a footer: the row lacks its time, or as an item \
+    its id or tenant, and has no amount of its own";
 const DECIMAL: &str = "looks like an integer that was exported as a decimal; it counts as written, \
     apart from the same number without the decimal part";
 const SKIPPED_TIME: &str = "does not exist in the zone of --tz, whose clocks skip it; it counts \
@@ -37,10 +35,6 @@ const MERGED_TENANT: &str = "is the tenant in the file's path, but its rows coun
 const SEVERAL_ARRAYS: &str = "is read for its rows in more than one object. That is right for \
     pages of an export; if the objects are the rows, name their fields with --id-column and \
     --tenant-column";
-const NO_FIELD: &str = "is in no row, so no reading has it; if the name is wrong, correct it and \
-    load the file with --revision";
-const UNUSED_VALUES: &str = "has amounts, which are not read: the rows are taken for items or \
-    events. To take them for readings, add --readings, or --value-column to load a table";
 const ESCAPED: &str = "is read with its apostrophe, which a CSV export may have added to keep \
     spreadsheets from computing the cell; it then differs from the original. To load an \
     export, write it with --format ndjson";
@@ -62,9 +56,7 @@ pub enum Warning {
     Formula,
     /// White space at an end of a value that is not trimmed.
     Padded,
-    /// A cell like `Subtotal` or `large Total` in a reading that counts.
-    Label,
-    /// A last row of totals, which is left out.
+    /// A total or a footer, which is left out.
     Totals,
     /// A file in a folder or an archive, such as a README, that is skipped.
     Skipped,
@@ -102,14 +94,10 @@ pub enum Warning {
     MergedTenant,
     /// A second object whose array is read for rows.
     SeveralArrays,
-    /// A value or a dimension that no JSON row has. Reported at the end of the file.
-    NoField,
     /// A header that is guessed, because no flag names a column.
     GuessedHeader,
     /// A file without rows.
     Empty,
-    /// A posted reading, or the header of exported readings, in a load of items or events.
-    UnusedValues,
     /// `'-a` in a table, as a CSV export writes `-a`.
     Escaped,
     /// A byte order mark at the start of a value, but not of its row.
@@ -179,7 +167,6 @@ impl Warning {
         match self {
             Self::Null => "looks like a missing value, and counts like any other",
             Self::UnusedTimes => "has times, which are not read; to count the rows by them, add",
-            Self::Label => LABEL,
             Self::Totals => TOTALS,
             Self::Skipped => "is skipped, because it has this name and lacks the columns",
             Self::Decimal => DECIMAL,
@@ -214,9 +201,7 @@ impl Warning {
             Self::OtherInPath => OTHER_IN_PATH,
             Self::MergedTenant => MERGED_TENANT,
             Self::SeveralArrays => SEVERAL_ARRAYS,
-            Self::NoField => NO_FIELD,
             Self::GuessedHeader => GUESSED_HEADER,
-            Self::UnusedValues => UNUSED_VALUES,
             Self::Escaped => ESCAPED,
             Self::Marked => "begins with an invisible byte order mark; it counts as written",
             Self::Empty => "has no rows",

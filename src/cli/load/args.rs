@@ -90,7 +90,8 @@ pub(crate) struct LoadArgs {
     #[arg(allow_negative_numbers = true)]
     pub nulls: Vec<String>,
     /// Text that counts as written, although it looks like a missing value, an error, a row of
-    /// totals or a rounded number, such as NA for Namibia. Repeatable.
+    /// totals or a rounded number, such as NA for Namibia. Total accepts every row with a time that
+    /// looks like a total. Repeatable.
     #[arg(long = "literal", value_name = "TEXT", help_heading = COLUMNS)]
     #[arg(allow_negative_numbers = true)]
     pub literals: Vec<String>,
@@ -206,8 +207,8 @@ impl Args for AsPosted {
             .group(TIMED)
             .action(ArgAction::SetTrue);
         let flag = flag.help_heading(READINGS).help(
-            "Load JSON readings, in the format of headcount readings and POST /readings. A row \
-             without an id or a time, or with an unknown field, is invalid",
+            "Require readings in the format of headcount readings or POST /readings, which are \
+             also recognised without this flag",
         );
         command.arg(flag.conflicts_with_all(CONFLICTS.split_whitespace()))
     }

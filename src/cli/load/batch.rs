@@ -150,6 +150,19 @@ impl SourceBatch {
         self.without(&others.map(|(index, _)| index).collect())
     }
 
+    /// The line and the tenant of the items at these indexes.
+    pub(super) fn tenants_at(&self, indexes: &BTreeSet<&usize>) -> Vec<(u64, String)> {
+        #[derive(Deserialize)]
+        struct Owned {
+            tenant: String,
+        }
+        let end = indexes.last().map_or(0, |last| *last + 1);
+        let items = self.items().zip(&self.lines).take(end).enumerate();
+        let wanted = items.filter(|(index, _)| indexes.contains(index));
+        let tenant = |item: &Bytes| Some(serde_json::from_slice::<Owned>(item).ok()?.tenant);
+        Vec::from_iter(wanted.filter_map(|(_, (item, line))| Some((*line, tenant(&item)?))))
+    }
+
     /// The number of readings that are dated before `horizon`.
     pub(super) fn readings_before(&self, horizon: Horizon) -> u64 {
         #[derive(Deserialize)]

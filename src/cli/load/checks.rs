@@ -1,37 +1,47 @@
 //! The checks that compare the rows of a load with each other: repeated ids, overlapping exports,
-//! currencies, and tenants that are spelt in two ways.
+//! totals, currencies, and names that are spelt in two ways.
 //!
 //! Invariant: a check refuses only rows that would give a wrong total under one of their two
 //! meanings, and names the flag for the other meaning. Memory is bounded.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use headcount_import::{ONE_CURRENCY, ReadError, Reading, RowIds};
+use headcount_import::{ReadError, Reading, RowIds, Unit, says_total};
 use indicatif::HumanCount;
 
+use super::agreement::{Agreement, Disagreement};
+use super::dated_totals::DatedTotals;
 use super::files::SourceError;
 use super::overlaps::{Differing, Overlaps};
 use super::repeats::{Firsts, Repeats};
 use super::sorting::{Clash, RowPlace};
-use super::tenants::Tenants;
+use super::spellings::{self, NumericIds};
 use super::{Load, LoadError};
 
 const SHARED_ROW: &str = ". If the files are overlapping exports, give them as separate \
     arguments, as in exports/*, so that a shared row counts once. If they are the parts of one \
     export, add --parts, so that each row counts";
 
-const BY_CURRENCY: &str = ". Or name the column of currencies with --dimension-column, and group \
-    every total by it";
-
 pub(super) struct Checks<'a> {
     load: &'a Load,
     /// The name of each file, and the first file of each argument, by their numbers.
     files: Vec<Arc<str>>,
     arguments: Vec<usize>,
-    tenants: Option<Tenants>,
-    /// The currency of each meter, or of a column of currencies, and the first row that shows it.
-    currencies: Vec<(Option<String>, String, RowPlace)>,
+    /// The spelling of each tenant, by its folded name.
+    tenants: Agreement,
+    ids: NumericIds,
+    /// The unit of each tenant and meter, and the remedy for the latest one.
+    units: (Agreement, &'static str),
+    /// Of the current file.
+    dated_totals: DatedTotals,
+    /// The error for the first row of totals.
+    total: Option<SourceError>,
+    /// The number of files that had rows.
+    files_with_rows: usize,
+    /// For each named field, how many files lack it, and the error for the first.
+    lacking_fields: BTreeMap<String, (usize, SourceError)>,
     row_ids: RowIds,
     /// The rows since the last [`Self::check`], if there are any that need the check.
     repeats: Option<Repeats>,
@@ -44,13 +54,17 @@ fn temporary(error: io::Error) -> ReadError {
 
 impl<'a> Checks<'a> {
     pub(super) fn new(load: &'a Load) -> Self {
-        let has_tenants = load.args.tenant.is_none() && !load.args.distinct_tenants;
         Self {
             load,
             files: Vec::new(),
             arguments: Vec::new(),
-            tenants: has_tenants.then(Tenants::new),
-            currencies: Vec::new(),
+            tenants: Agreement::new(spellings::may_coexist),
+            ids: NumericIds::default(),
+            units: (Agreement::new(|one, other| one == other), ""),
+            dated_totals: DatedTotals::default(),
+            total: None,
+            files_with_rows: 0,
+            lacking_fields: BTreeMap::new(),
             row_ids: RowIds::default(),
             repeats: None,
             overlaps: None,
@@ -66,6 +80,32 @@ impl<'a> Checks<'a> {
         self.files.push(Arc::clone(name));
     }
 
+    /// Ends a file. Its totals are only noted here, so that [`Self::check`] holds a pipe's last
+    /// rows back.
+    pub(super) fn end_file(&mut self, has_rows: bool) {
+        self.files_with_rows += usize::from(has_rows);
+        let found = std::mem::take(&mut self.dated_totals).refusal();
+        let mut literals = self.load.args.literals.iter();
+        if let Some((line, why)) = found.filter(|_| !literals.any(|it| says_total(it.as_bytes()))) {
+            let error = self.error_at(self.place(line), why);
+            self.total.get_or_insert(error);
+        }
+    }
+
+    fn error_at(&self, place: RowPlace, why: String) -> SourceError {
+        SourceError::new(
+            &self.files[place.file as usize],
+            ReadError::Line(place.line, why),
+        )
+    }
+
+    /// Notes that no row of the current file has a named field.
+    pub(super) fn add_lacking_field(&mut self, line: u64, name: &str, why: &str) {
+        let error = self.error_at(self.place(line), why.to_owned());
+        let field = self.lacking_fields.entry(name.to_owned());
+        field.or_insert((0, error)).0 += 1;
+    }
+
     fn place(&self, line: u64) -> RowPlace {
         let [argument, file] =
             [self.arguments.len(), self.files.len()].map(|count| count as u32 - 1);
@@ -76,43 +116,57 @@ impl<'a> Checks<'a> {
         }
     }
 
+    /// Adds the id and the tenant of a row that a spreadsheet or a person may have changed.
     #[inline]
-    pub(super) fn add_tenant(&mut self, line: u64, tenant: &str) -> Result<(), ReadError> {
-        let place = self.place(line);
-        let Some(tenants) = &mut self.tenants else {
+    pub(super) fn add_names(&mut self, line: u64, id: &str, tenant: &str) -> Result<(), ReadError> {
+        let (args, place) = (&self.load.args, self.place(line));
+        self.ids.add(id, place, &args.literals);
+        if args.tenant.is_some() || args.distinct_tenants {
             return Ok(());
-        };
-        match tenants.add(tenant, place).map_err(temporary)? {
-            Some(clash) => Err(self.refusal(&clash).error),
-            None => Ok(()),
         }
+        let added = (self.tenants).add(tenant, (|| spellings::folded(tenant), tenant), place);
+        self.refuse(added.map_err(temporary)?.map(spellings::clash))
     }
 
-    pub(super) fn add_currency(
-        &mut self,
-        line: u64,
-        meter: Option<&str>,
-        currency: &str,
-    ) -> Result<(), ReadError> {
-        let place = self.place(line);
-        let mut known = self.currencies.iter();
-        match known.find(|(name, ..)| name.as_deref() == meter) {
-            None => (self.currencies).push((meter.map(str::to_owned), currency.to_owned(), place)),
-            Some((_, first, _)) if *first == currency => {}
-            Some((_, first, other)) => {
-                let words = [
-                    format!("the currency is {currency}, but {first}"),
-                    format!("; {ONE_CURRENCY}{}", meter.map_or(BY_CURRENCY, |_| "")),
-                ];
-                return Err(self
-                    .refusal(&Clash {
-                        places: [place, *other],
-                        words,
-                    })
-                    .error);
-            }
-        }
-        Ok(())
+    pub(super) fn add_unit(&mut self, line: u64, unit: Unit<'_>) -> Result<(), ReadError> {
+        let (
+            Unit {
+                tenant,
+                meter,
+                name,
+                remedy,
+            },
+            place,
+        ) = (unit, self.place(line));
+        let key = || format!("{tenant}\t{meter}");
+        let added = (self.units.0).add((tenant, meter, name), (key, name), place);
+        self.units.1 = remedy;
+        self.refuse(
+            added
+                .map_err(temporary)?
+                .map(|found| self.unit_clash(found)),
+        )
+    }
+
+    fn unit_clash(&self, found: Disagreement) -> Clash {
+        let (
+            Disagreement {
+                key,
+                values: [unit, other],
+                places,
+            },
+            remedy,
+        ) = (found, self.units.1);
+        let tenant = key.split('\t').next().unwrap_or_default();
+        let words = [
+            format!("the tenant {tenant:?} has an amount in {unit}, but one in {other}"),
+            format!("; {remedy}"),
+        ];
+        Clash { places, words }
+    }
+
+    fn refuse(&self, clash: Option<Clash>) -> Result<(), ReadError> {
+        clash.map_or(Ok(()), |clash| Err(self.refusal(&clash).error))
     }
 
     /// Adds a reading. Returns its id, if that is made of its row.
@@ -121,19 +175,17 @@ impl<'a> Checks<'a> {
         line: u64,
         reading: &Reading<'_>,
     ) -> Result<Option<String>, ReadError> {
-        self.add_tenant(line, reading.tenant)?;
-        let (
-            Load {
-                args,
-                target,
-                amounts,
-                ..
-            },
-            place,
-        ) = (self.load, self.place(line));
+        let (Load { args, amounts, .. }, place) = (self.load, self.place(line));
+        let is_void = self.load.is_void();
+        if !reading.has_exact_names {
+            self.add_names(line, reading.id, reading.tenant)?;
+        }
+        if !reading.columns.as_posted && !is_void {
+            self.dated_totals.add(line, reading);
+        }
         if !args.id_from_row {
             amounts.lock().add(reading);
-            if !target.is_void() {
+            if !is_void {
                 let repeats = self.repeats.get_or_insert_with(Repeats::new);
                 repeats.add(reading, place).map_err(temporary)?;
             }
@@ -152,10 +204,7 @@ impl<'a> Checks<'a> {
         } else {
             amounts.lock().add(reading);
         }
-        if let Some(ms) = reading
-            .time_ms
-            .filter(|_| args.files.len() > 1 && !target.is_void())
-        {
+        if let Some(ms) = reading.time_ms.filter(|_| args.files.len() > 1 && !is_void) {
             let overlaps = self.overlaps.get_or_insert_with(Overlaps::new);
             (overlaps.add(place.argument, reading.tenant, ms, &row.id)).map_err(temporary)?;
         }
@@ -169,8 +218,18 @@ impl<'a> Checks<'a> {
         self.load.report.progress.set_message("");
         match clash.map_err(|error| SourceError::new("the comparison of rows", temporary(error)))? {
             Some(clash) => Err(self.refusal(&clash)),
-            None => Ok(()),
+            // A void must accept the files of a wrong load.
+            None if self.load.is_void() => Ok(()),
+            None => self.fault_of_files().map_or(Ok(()), Err),
         }
+    }
+
+    fn fault_of_files(&mut self) -> Option<SourceError> {
+        let mut fields = std::mem::take(&mut self.lacking_fields).into_values();
+        let lacking = fields.find(|(files, _)| *files >= self.files_with_rows);
+        (lacking.map(|(_, error)| error))
+            .or(self.total.take())
+            .or_else(|| Some(self.refusal(&self.ids.clash()?)))
     }
 
     fn find_clash(&mut self) -> io::Result<Option<Clash>> {
@@ -199,19 +258,18 @@ impl<'a> Checks<'a> {
                 load.args.shown_time(first)
             ));
         }
-        match &mut self.tenants {
-            Some(tenants) if repeat.is_none() => tenants.check(),
-            _ => Ok(repeat),
-        }
+        let tenant = self.tenants.check()?.map(spellings::clash);
+        let unit = self.units.0.check()?.map(|found| self.unit_clash(found));
+        Ok(repeat.or(tenant).or(unit))
     }
 
     /// Refuses differing readings of one id, and warns of those that `--allow-conflicts` lets pass,
-    /// or else of exact copies.
+    /// or else of copies.
     fn judge(&self, Firsts { copy, differing }: Firsts) -> Option<Clash> {
         let (args, is_differing) = (&self.load.args, differing.is_some());
         let (id, places) = differing.or(copy)?;
         let left_out = self.load.amounts.lock().left_out_text();
-        let other_ids = if args.as_posted.0 {
+        let other_ids = if args.value_columns.is_empty() {
             "give each its own id"
         } else {
             "use --id-from-row, or an id of several columns, as in --id-column invoice,line"
@@ -223,7 +281,7 @@ impl<'a> Checks<'a> {
                  reading, or the least"
             )
         } else {
-            "All of them are exact copies, so the totals are right unless equal rows are \
+            "All of them are copies or retries, so the totals are right unless equal rows are \
              different readings"
                 .to_owned()
         };
@@ -258,6 +316,6 @@ impl<'a> Checks<'a> {
             other.line,
             of_file.unwrap_or_default()
         );
-        SourceError::new(file(place), ReadError::Line(place.line, why))
+        self.error_at(*place, why)
     }
 }

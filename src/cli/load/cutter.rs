@@ -26,10 +26,8 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 /// Items of each argument that a dry run shows.
 const PREVIEW_ITEMS_MAX: u64 = 5;
 
-const ARE_READINGS: &str = "the rows look like readings, but this would void the items and events \
-    with the same ids; add --readings. If you do mean items, name their ids with --id-column. A \
-    void cannot be undone";
-
+const MIXED: &str = "some rows are readings, and others are items or events; give each kind to a \
+    command of its own, or name the ids of all rows with --id-column to take them for items";
 const ALL_SKIPPED: &str = "none of its files has the columns";
 
 /// Collects items into batches.
@@ -40,7 +38,8 @@ pub(super) struct Cutter<'a> {
     pub file: Arc<str>,
     progress: FileProgress,
     argument: ArgumentProgress,
-    target: PostKind,
+    /// The route of the current batch, or of the latest row.
+    target: Option<PostKind>,
     body: Vec<u8>,
     lines: Vec<u64>,
     /// When the batch got its first item.
@@ -65,6 +64,7 @@ struct FileProgress {
     /// Whether reads may bypass [`super::input::Polled`], and so miss a stop request.
     may_seek: bool,
     has_items: bool,
+    has_rows: bool,
     is_zone_unused: bool,
 }
 
@@ -88,7 +88,7 @@ impl<'a> Cutter<'a> {
             file: "".into(),
             progress: FileProgress::default(),
             argument: ArgumentProgress::default(),
-            target: load.target,
+            target: None,
             body: Vec::new(),
             lines: Vec::new(),
             begun: Instant::now(),
@@ -106,7 +106,7 @@ impl<'a> Cutter<'a> {
     pub(super) fn begin_argument(&mut self, is_pipe: bool) -> Result<(), SourceError> {
         let sent = self.send();
         sent.map_err(|error| SourceError::new(&self.file, error))?;
-        if is_pipe && !self.is_released && !self.file.is_empty() && !self.load.target.is_void() {
+        if is_pipe && !self.is_released && !self.file.is_empty() && !self.load.is_void() {
             self.checks.check()?;
             self.release()
                 .map_err(|error| SourceError::new(&self.file, error))?;
@@ -141,6 +141,8 @@ impl<'a> Cutter<'a> {
         totals.read_valid.add(waiting);
         totals.lines.add(lines);
         totals.trimmed.add(trimmed);
+        self.checks.end_file(self.progress.has_rows);
+        self.argument.has_rows |= self.progress.has_rows;
         self.is_zone_used |= self.progress.has_items && !self.progress.is_zone_unused;
     }
 
@@ -177,7 +179,7 @@ impl<'a> Cutter<'a> {
 
     /// Whether rows are posted as they arrive. A void is permanent, so it awaits even a pipe's end.
     fn is_streaming(&self) -> bool {
-        self.argument.is_pipe && !self.progress.may_seek && !self.load.target.is_void()
+        self.argument.is_pipe && !self.progress.may_seek && !self.load.is_void()
     }
 
     fn release(&mut self) -> Result<(), ReadError> {
@@ -190,7 +192,7 @@ impl<'a> Cutter<'a> {
     pub(super) fn take(&mut self, event: Event<'_>) -> Result<(), ReadError> {
         let Load { totals, report, .. } = self.load;
         let may_stop = self.progress.may_seek || matches!(event, Event::Checking);
-        self.argument.has_rows |= matches!(
+        self.progress.has_rows |= matches!(
             event,
             Event::Item { .. } | Event::Reading { .. } | Event::Null | Event::Invalid { .. }
         );
@@ -214,7 +216,7 @@ impl<'a> Cutter<'a> {
                 line,
                 kind,
                 example,
-            } => self.warn(line, kind, example)?,
+            } => self.warn(line, kind, example),
             Event::DimensionWarning {
                 line,
                 column,
@@ -228,11 +230,10 @@ impl<'a> Cutter<'a> {
                 flag,
             } => report.decided(&self.file, line, example, flag),
             Event::Waiting { line, doubt } => report.waiting(&self.file, line, doubt),
-            Event::Currency {
-                line,
-                meter,
-                currency,
-            } => self.checks.add_currency(line, meter, currency)?,
+            // A void must accept the files of a wrong load.
+            Event::Unit { .. } if self.load.is_void() => {}
+            Event::Unit { line, unit } => self.checks.add_unit(line, unit)?,
+            Event::NoField { line, name, why } => self.checks.add_lacking_field(line, name, why),
             Event::Checking => {}
             Event::Detected(detected) => self.detected(detected),
             Event::End {
@@ -281,13 +282,10 @@ impl<'a> Cutter<'a> {
         Ok(())
     }
 
-    fn warn(&mut self, line: u64, kind: Warning, example: &str) -> Result<(), ReadError> {
+    fn warn(&mut self, line: u64, kind: Warning, example: &str) {
         let (file, load) = (Arc::clone(&self.file), self.load);
         match kind {
-            Warning::UnusedValues if load.target.is_void() && load.args.id_column.is_none() => {
-                return Err(ReadError::Line(line, ARE_READINGS.to_owned()));
-            }
-            Warning::UnusedValues | Warning::UnusedTimes if load.target.is_void() => {}
+            Warning::UnusedTimes if load.is_void() => {}
             // The look-up proves that the ids are those of the load.
             _ if load.check == Check::LookUp && kind.concerns_only_ids() => {}
             Warning::Empty if self.progress.is_part => {
@@ -307,7 +305,6 @@ impl<'a> Cutter<'a> {
             }
             _ => self.load.report.warning(&file, line, kind, example),
         }
-        Ok(())
     }
 
     /// Notes a row of a void for its check.
@@ -322,6 +319,20 @@ impl<'a> Cutter<'a> {
         Ok(self.load.voiding.add(names, place, shown)?)
     }
 
+    /// Sets the route of the row on `line`.
+    #[inline]
+    fn aim_at(&mut self, line: u64, target: PostKind) -> Result<(), ReadError> {
+        if self.target == Some(target) {
+            return Ok(());
+        } else if (self.target).is_some_and(|it| it.is_of_readings() != target.is_of_readings()) {
+            return Err(ReadError::Line(line, MIXED.to_owned()));
+        }
+        self.send()?;
+        self.target = Some(target);
+        *self.load.target.lock() = target;
+        Ok(())
+    }
+
     fn add(
         &mut self,
         line: u64,
@@ -329,17 +340,14 @@ impl<'a> Cutter<'a> {
         tenant: &str,
         time: Option<i64>,
     ) -> Result<(), ReadError> {
-        self.checks.add_tenant(line, tenant)?;
+        self.checks.add_names(line, id, tenant)?;
         // CloudEvents have times without `--time-column`.
-        let target = match self.load.target {
-            PostKind::Voids => PostKind::Voids,
-            _ if time.is_some() => PostKind::Events,
-            _ => PostKind::Items,
+        let target = match time {
+            _ if self.load.is_void() => PostKind::Voids,
+            Some(_) => PostKind::Events,
+            None => PostKind::Items,
         };
-        if target != self.target {
-            self.send()?;
-            self.target = target;
-        }
+        self.aim_at(line, target)?;
         if self.load.check == Check::LookUp {
             let shown = shown_by_item(time, &std::mem::take(&mut self.shown));
             self.note_for_check(line, [tenant, id], shown)?;
@@ -350,10 +358,16 @@ impl<'a> Cutter<'a> {
     }
 
     fn add_reading(&mut self, line: u64, reading: Reading<'_>) -> Result<(), ReadError> {
+        let target = if self.load.is_void() {
+            PostKind::ReadingVoids
+        } else {
+            PostKind::Readings
+        };
+        self.aim_at(line, target)?;
         let (load, start) = (self.load, self.body.len());
         let of_row = self.checks.add_reading(line, &reading)?;
         let id = of_row.as_deref().unwrap_or(reading.id);
-        if !load.target.is_void() {
+        if !load.is_void() {
             load.sample.lock().add(&Reading { id, ..reading });
             let mut revisions = load.revisions.lock();
             let [least, most] = revisions.unwrap_or([reading.revision; 2]);
@@ -363,7 +377,7 @@ impl<'a> Cutter<'a> {
             let shown = shown_by_reading(&reading, std::mem::take(&mut self.shown));
             self.note_for_check(line, [reading.tenant, id], shown)?;
         }
-        if load.target.is_void() {
+        if load.is_void() {
             write_item(&mut self.body, id, reading.tenant, None);
         } else {
             write_reading(&mut self.body, &Reading { id, ..reading });
@@ -419,9 +433,9 @@ impl<'a> Cutter<'a> {
     fn take_batch(&mut self) -> Option<SourceBatch> {
         self.load.totals.read_valid.add(self.lines.len() as u64);
         self.load.totals.times.lock().extend(self.times);
-        (!self.lines.is_empty()).then(|| SourceBatch {
+        Some(SourceBatch {
+            target: self.target.filter(|_| !self.lines.is_empty())?,
             file: Arc::clone(&self.file),
-            target: self.target,
             lines: std::mem::take(&mut self.lines),
             body: std::mem::take(&mut self.body).into(),
         })

@@ -4,11 +4,13 @@
 //! files have passed their checks. Whatever the outcome, the summary accounts for every row that
 //! was read, and it is safe to run again.
 
+mod agreement;
 mod amounts;
 mod args;
 mod batch;
 mod checks;
 mod cutter;
+mod dated_totals;
 mod expired;
 mod files;
 mod held;
@@ -20,9 +22,9 @@ mod repeats;
 mod report;
 mod sorting;
 mod source;
+mod spellings;
 mod step;
 mod summary;
-mod tenants;
 mod voids;
 
 use std::sync::Arc;
@@ -90,7 +92,7 @@ pub(crate) enum LoadError {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// A batch was rejected; other batches may be loaded.
-    #[error("{file}, lines {first_line} to {last_line}: {error}{item_errors}")]
+    #[error("{file}, lines {first_line} to {last_line}: {error}")]
     Batch {
         /// The file.
         file: String,
@@ -100,11 +102,8 @@ pub(crate) enum LoadError {
         last_line: u64,
         /// The error from the coordinator.
         error: Box<ClientError>,
-        /// The errors of items, by line.
-        item_errors: String,
     },
-    /// All files were read, and all items were loaded except the rejected ones, which were
-    /// reported.
+    /// Items were rejected, and reported. With `--skip-invalid`, all others were loaded.
     #[error("{0} {words} rejected", words = agree(*.0, "item was", "items were"))]
     Skipped(u64),
     /// All readings were acknowledged, but some lose against stored ones, or replace them by
@@ -145,7 +144,8 @@ impl LoadError {
 struct Load {
     args: LoadArgs,
     options: Options,
-    target: PostKind,
+    /// The route of the latest row, which may be a reading although no flag says so.
+    target: Mutex<PostKind>,
     check: Check,
     voiding: Voiding,
     totals: Totals,
@@ -175,7 +175,7 @@ impl Load {
             expired: ExpiredRows::default(),
             revisions: Mutex::default(),
             options,
-            target,
+            target: Mutex::new(target),
             check,
             voiding: Voiding::default(),
             totals: Totals::default(),
@@ -183,6 +183,10 @@ impl Load {
             stop: AtomicBool::new(false),
             failure: Mutex::default(),
         })
+    }
+
+    fn is_void(&self) -> bool {
+        self.options.for_void
     }
 
     /// Fails once the reader is told to end.
@@ -259,7 +263,7 @@ pub(super) async fn post_files(
     };
     load.report.finish();
     let elapsed = started.elapsed();
-    if target == PostKind::Readings {
+    if *load.target.lock() == PostKind::Readings {
         if let Some(service) = &service {
             compare(&load, &service.api, &outcome, &mut signals).await;
         }
@@ -355,7 +359,7 @@ async fn consume(load: &Load, service: Option<ServiceClient>, mut messages: Mess
     let Some(held) = Held::until_checked(load, &mut messages).await else {
         return;
     };
-    if load.target.is_void() {
+    if load.is_void() {
         return void_all(load, service, held).await;
     }
     let piped = stream::poll_fn(|context| messages.poll_recv(context));

@@ -4,15 +4,15 @@
 //! reported with its line. An item is in doubt from the first request that may have counted it
 //! until it is acknowledged or named as invalid.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::watch;
 
 use super::batch::SourceBatch;
-use super::report::SHOWN_ROWS_MAX;
 use super::step::{ItemErrors, Step, TOO_LARGE, indexes, step};
 use super::{Load, LoadError};
-use headcount_client::{ClientError, FailedPost, PostOutcome, PublicClient, Retries};
+use headcount_client::{ClientError, FailedPost, PublicClient, ReadingsOutcome, Retries};
 use headcount_model::PostKind;
 use headcount_model::plural::counted;
 use indicatif::HumanCount;
@@ -91,6 +91,11 @@ impl<'a> Poster<'a> {
             let error = match self.attempt(part, in_doubt).await {
                 Step::Done { refused, .. } => {
                     self.note_refused(part, &refused);
+                    if !refused.is_empty() && !self.load.args.skip_invalid {
+                        self.has_failed.send_replace(true);
+                        self.load
+                            .fail(LoadError::Skipped(self.load.totals.refused.get()));
+                    }
                     break;
                 }
                 Step::Halve => return Ok(Settled::Halve),
@@ -118,7 +123,10 @@ impl<'a> Poster<'a> {
         if !was_in_doubt {
             totals.in_doubt.add(items as u64);
         }
-        let (posted, expired) = self.send(part).await;
+        let (posted, expired, erased) = match self.send(part).await {
+            Ok(outcome) => (Ok(outcome.post), outcome.expired, outcome.erased),
+            Err(failed) => (Err(failed), None, Vec::new()),
+        };
         let new = posted.as_ref().ok().and_then(|outcome| outcome.new);
         if let Ok(outcome) = &posted
             && let Some(misses) = outcome.misses
@@ -139,7 +147,7 @@ impl<'a> Poster<'a> {
             self.fitting
                 .fetch_min((items / 2).max(1), Ordering::Relaxed);
         }
-        let step = step(posted, items, args.skip_invalid);
+        let mut step = step(posted, items, args.skip_invalid);
         if let Step::Done { accepted, .. } = step {
             *in_doubt = false;
             totals.accepted.add(accepted);
@@ -155,10 +163,23 @@ impl<'a> Poster<'a> {
         if !*in_doubt {
             totals.in_doubt.subtract(items as u64);
         }
-        if let (PostKind::Readings, Step::Done { refused, .. }) = (part.target, &step) {
-            self.load.expired.add(part, indexes(refused), expired);
+        if let Step::Done { refused, .. } = &mut step {
+            if part.target == PostKind::Readings {
+                self.load.expired.add(part, indexes(refused), expired);
+            }
+            self.leave_out(part, &erased, refused);
         }
         step
+    }
+
+    /// Takes the items of `erased` tenants, which nothing could load, out of the `refused` ones.
+    fn leave_out(&self, part: &SourceBatch, erased: &[usize], refused: &mut ItemErrors) {
+        let erased = BTreeSet::from_iter(erased);
+        refused.retain(|(index, _)| !erased.contains(index));
+        self.load.totals.erased.add(erased.len() as u64);
+        for (line, tenant) in part.tenants_at(&erased) {
+            self.load.report.erased(&part.file, line, tenant);
+        }
     }
 
     /// How many of the `outranked` readings of an acknowledged part are corrections. If the part
@@ -172,21 +193,17 @@ impl<'a> Poster<'a> {
         if at_most == 0 || corrections.lines.len() == part.lines.len() {
             return at_most;
         }
-        let (posted, _) = self.send(&corrections).await;
-        let misses = posted.ok().and_then(|outcome| outcome.misses);
+        let posted = self.send(&corrections).await;
+        let misses = posted.ok().and_then(|outcome| outcome.post.misses);
         misses.map_or(at_most, |misses| misses.outranked.min(at_most))
     }
 
-    /// Posts a part once. Also returns the number of expired readings, if the response has it.
-    async fn send(&self, part: &SourceBatch) -> (Result<PostOutcome, FailedPost>, Option<u64>) {
-        let (body, partial) = (part.body.clone(), self.load.args.skip_invalid);
-        if part.target != PostKind::Readings {
-            return (self.client.post(part.target, body, partial).await, None);
-        }
-        match self.client.post_readings_detailed(body, partial).await {
-            Ok(outcome) => (Ok(outcome.post), outcome.expired),
-            Err(failed) => (Err(failed), None),
-        }
+    /// Posts a part once. Its rows are checked already, so the service rejects few if any.
+    async fn send(&self, part: &SourceBatch) -> Result<ReadingsOutcome, FailedPost> {
+        (self
+            .client
+            .post_detailed(part.target, part.body.clone(), true))
+        .await
     }
 
     /// Reports each rejected item with its line.
@@ -219,25 +236,10 @@ fn refused(part: &SourceBatch, mut error: ClientError) -> LoadError {
         // The service's message covers one request, but other requests may have succeeded.
         detail.push_str(" (This concerns only these lines; the summary has the others.)");
     }
-    let mut item_errors = String::new();
-    if let ClientError::Refused {
-        item_errors: named, ..
-    } = &error
-    {
-        for (index, detail) in named.iter().take(SHOWN_ROWS_MAX as usize) {
-            if let Some(line) = part.lines.get(*index) {
-                item_errors.push_str(&format!("\n  line {line}: {detail}"));
-            }
-        }
-        if named.len() as u64 > SHOWN_ROWS_MAX {
-            item_errors.push_str("\n  and more; --skip-invalid continues without such rows");
-        }
-    }
     LoadError::Batch {
         file: part.file.to_string(),
         first_line: part.lines.first().copied().unwrap_or_default(),
         last_line: part.lines.last().copied().unwrap_or_default(),
         error: Box::new(error),
-        item_errors,
     }
 }

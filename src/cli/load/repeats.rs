@@ -13,6 +13,7 @@ use headcount_model::{Decimal, Version};
 
 use super::amounts::{Amounts, values};
 use super::sorting::{Fields, RowPlace, amount_bytes};
+use crate::cli::void_check::OTHER_TIME_MS;
 
 /// Records of the hash of tenant and id, the id, the revision, the place, the hash of the
 /// dimensions, the time, and each meter with its value. Only a repeat needs these as a version.
@@ -44,7 +45,7 @@ struct Kept {
 /// An id, and two rows that have it with the same meter and revision: the later and the earlier.
 pub(super) type Repeat = (String, [RowPlace; 2]);
 
-/// The first exact copy in the files, and the first repeat whose rows differ.
+/// The first copy in the files, and the first repeat whose rows differ.
 #[derive(Default)]
 pub(super) struct Firsts {
     pub copy: Option<Repeat>,
@@ -162,9 +163,10 @@ fn meet(
         let [parts, others] = [&row.version, &other.version].map(Version::parts);
         let other_value = others.value(meter).unwrap_or(Decimal::ZERO);
         let is_rival = parts.revision == others.revision;
+        // A sender that retries may date the reading again.
         let is_copy = is_rival
-            && (value, parts.time_ms, row.dimensions)
-                == (other_value, others.time_ms, other.dimensions);
+            && (value, row.dimensions) == (other_value, other.dimensions)
+            && parts.time_ms.abs_diff(others.time_ms) < OTHER_TIME_MS;
         let is_of_other_export = is_copy && row.place.argument != other.place.argument;
         let first = if is_copy {
             &mut firsts.copy
@@ -183,8 +185,10 @@ fn meet(
             if is_winner { other_value } else { value },
             is_rival && !is_of_other_export,
         );
-        if is_winner || is_copy {
+        if is_winner {
             *other = own();
+        } else if is_copy {
+            other.place = row.place;
         }
         is_shared |= is_of_other_export;
         is_repeat |= is_rival && !is_of_other_export;

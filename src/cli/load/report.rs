@@ -19,9 +19,11 @@ use crate::cli::output::print::{print, print_error, print_json_error};
 use crate::telemetry::terminal::shown_on;
 
 /// Rejected rows of one kind that get a line of their own.
-pub(super) const SHOWN_ROWS_MAX: u64 = 10;
+const SHOWN_ROWS_MAX: u64 = 10;
 /// Maximum number of line ranges listed for the remaining rejected rows of a kind.
 const LISTED_RANGES_MAX: usize = 20;
+/// Maximum number of erased tenants that are named.
+const NAMED_TENANTS_MAX: usize = 100;
 /// Minimum interval between messages about retries when no progress bar shows them.
 const NOTICE_EVERY: Duration = Duration::from_secs(10);
 
@@ -34,6 +36,8 @@ pub(super) struct Report {
     warned: Mutex<Vec<(Warning, Option<String>)>>,
     /// The flags of the reported decisions.
     decided: Mutex<Vec<String>>,
+    /// The erased tenants that were named.
+    erased: Mutex<Vec<String>>,
     noticed_at: Mutex<Option<Instant>>,
 }
 
@@ -45,6 +49,7 @@ impl Report {
             rejected: Mutex::default(),
             warned: Mutex::default(),
             decided: Mutex::default(),
+            erased: Mutex::default(),
             noticed_at: Mutex::default(),
         }
     }
@@ -164,6 +169,18 @@ impl Report {
         {
             let event = json!({"file": file, "line": line, "detail": detail});
             self.tell(&format!("{file}, line {line}: {detail}"), &event);
+        }
+    }
+
+    /// Names an erased tenant once.
+    pub(super) fn erased(&self, file: &str, line: u64, tenant: String) {
+        let mut named = self.erased.lock();
+        if named.len() < NAMED_TENANTS_MAX && !named.contains(&tenant) {
+            self.caution(&format!(
+                "{file}, line {line}: the tenant {tenant:?} is erased, so its rows are left out; \
+                 see headcount erase --reopen"
+            ));
+            named.push(tenant);
         }
     }
 

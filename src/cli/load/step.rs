@@ -8,8 +8,6 @@ use headcount_client::{ClientError, PostOutcome};
 use headcount_model::plural::agree;
 
 pub(super) const TOO_LARGE: u16 = 413;
-/// Statuses of responses that list faulty items: invalid JSON, and invalid items.
-const NAMING: [u16; 2] = [400, 422];
 
 /// Errors of items, by index in the batch.
 pub(super) type ItemErrors = Vec<(usize, String)>;
@@ -29,8 +27,8 @@ pub(super) enum Step {
     Refuse(ClientError),
 }
 
-/// Decides what to do after `outcome` of posting `items` items. With `skip_invalid`, rejected items
-/// are skipped.
+/// Decides what to do after `outcome` of posting `items` items. With `skip_invalid`, an item that
+/// is too large is skipped.
 pub(super) fn step(
     outcome: Result<PostOutcome, ClientError>,
     items: usize,
@@ -47,13 +45,6 @@ pub(super) fn step(
             detail,
             ..
         } if skip_invalid => Step::Leave(vec![(0, detail)]),
-        ClientError::Refused {
-            status,
-            item_errors,
-            ..
-        } if skip_invalid && NAMING.contains(&status) && names_items(&item_errors, items) => {
-            Step::Leave(item_errors)
-        }
         error if error.is_retryable() => Step::Again(error),
         error => Step::Refuse(error),
     }
@@ -66,7 +57,7 @@ fn done(posted: PostOutcome, items: usize) -> Step {
         ..
     } = posted;
     let refused = indexes(&item_errors).len() as u64;
-    let named = item_errors.is_empty() || names_items(&item_errors, items);
+    let named = item_errors.iter().all(|(index, _)| *index < items);
     if named && accepted.checked_add(refused) == Some(items as u64) {
         return Step::Done {
             accepted,
@@ -77,10 +68,6 @@ fn done(posted: PostOutcome, items: usize) -> Step {
         "it accepted {accepted} and refused {refused} of {items} {}",
         agree(items as u64, "item", "items")
     )))
-}
-
-fn names_items(item_errors: &ItemErrors, items: usize) -> bool {
-    !item_errors.is_empty() && item_errors.iter().all(|(index, _)| *index < items)
 }
 
 /// The indexes of the faulty items, each once.
@@ -154,19 +141,6 @@ mod tests {
             },
         ] {
             assert_eq!(word(Err(error), 2, true), "refuse");
-        }
-    }
-
-    #[test]
-    fn items_are_skipped_only_with_skip_invalid_and_item_errors() {
-        for status in [400, 422] {
-            assert_eq!(word(Err(refused(status, &[1, 1, 0])), 3, false), "refuse");
-            assert_eq!(
-                word(Err(refused(status, &[1, 1, 0])), 3, true),
-                "leave {0, 1}"
-            );
-            assert_eq!(word(Err(refused(status, &[])), 3, true), "refuse");
-            assert_eq!(word(Err(refused(status, &[3])), 3, true), "refuse");
         }
     }
 

@@ -63,6 +63,8 @@ pub(super) struct Totals {
     pub read_valid: Total,
     pub read_invalid: Total,
     pub left_out: Total,
+    /// Valid rows that the service has left out, because their tenant is erased.
+    pub erased: Total,
     pub refused: Total,
     pub accepted: Total,
     pub new: Total,
@@ -98,7 +100,7 @@ pub(super) struct Summary {
     items: u64,
     /// Acknowledged items that were new, if known.
     new: Option<u64>,
-    /// Rows without a value, by `--null`, and last rows of totals.
+    /// Rows without a value, by `--null`, totals and footers, and rows of erased tenants.
     left_out: u64,
     /// Invalid rows, and items that the service rejected.
     refused: u64,
@@ -129,10 +131,11 @@ pub(super) struct Summary {
 
 impl Summary {
     pub(super) fn new(load: &Load, elapsed: Duration, outcome: &Result<(), LoadError>) -> Self {
-        let (totals, args, target) = (&load.totals, &load.args, load.target);
+        let (totals, args, target) = (&load.totals, &load.args, *load.target.lock());
         let (items, refused) = (totals.accepted.get(), totals.refused.get());
         let (left_out, in_doubt) = (totals.left_out.get(), totals.in_doubt.get());
         let read = totals.read_valid.get() + totals.read_invalid.get() + left_out;
+        let left_out = left_out + totals.erased.get();
         let (times, amounts) = (totals.times.lock().0, load.amounts.lock());
         Self {
             loaded: outcome.is_ok() && !args.dry_run,

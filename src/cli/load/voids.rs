@@ -135,7 +135,7 @@ async fn check_all(load: &Load, service: &ServiceClient) -> Result<RowSet, Check
     let (args, voiding) = (&load.args, &load.voiding);
     let look_up = LookUp {
         service,
-        target: load.target,
+        target: *load.target.lock(),
         of_correction: args.revision.is_some_and(|revision| revision > 0),
     };
     let mut skipped = RowSet::default();

@@ -210,8 +210,7 @@ The newest readings:
   headcount readings acme --order desc | head
 
 Copy all readings to another service:
-  headcount readings --format ndjson |
-    headcount load --readings --distinct-tenants --url other:3000")]
+  headcount readings --format ndjson | headcount load --url other:3000")]
     #[command(mut_arg(RetryArgs::ID, of_long_command))]
     Readings(ReadingsArgs),
     /// Close a billing period, and write its totals to a folder; safe to run again.

@@ -47,9 +47,6 @@ pub(crate) enum CheckError {
     /// An id may not be voided. The text names the first one.
     #[error("nothing was voided: {0}")]
     Refused(String),
-    /// The input has no ids.
-    #[error("nothing was voided: the input has no ids")]
-    Empty,
     /// The input has only expired readings.
     #[error(
         "nothing was voided: every reading has expired, so no void would change a sum. --unchecked \
@@ -121,15 +118,9 @@ impl Checked {
     /// Fails unless all ids may be voided. `place` returns the words before an id's name.
     pub(crate) fn passed(&self, place: impl Fn(Place) -> String) -> Result<(), CheckError> {
         let Some((claim, fault)) = &self.first_refused else {
-            return match self.effect {
-                Effect { voided: 1.., .. }
-                | Effect {
-                    already_voided: 1..,
-                    ..
-                } => Ok(()),
-                Effect { expired: 1.., .. } => Err(CheckError::OnlyExpired),
-                _ => Err(CheckError::Empty),
-            };
+            let effect = &self.effect;
+            let has_effect = effect.expired == 0 || effect.voided + effect.already_voided > 0;
+            return has_effect.ok_or(CheckError::OnlyExpired);
         };
         let others = (self.refused > 1).then(|| {
             let ids = counted_as(HumanCount(self.refused - 1), "more id is", "more ids are");

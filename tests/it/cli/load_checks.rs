@@ -129,9 +129,10 @@ fn amounts_beside_two_currencies_are_loaded_only_with_that_dimension() {
     user.write("dollars", priced("6,1,$"));
     let load =
         |files| format!("load {files} --tenant t --time-column time --value-column n=amount");
-    let mixed = "mixed, line 4: the currency is JPY, but $ on line 2; load each";
+    let mixed =
+        r#"mixed, line 4: the tenant "t" has an amount in JPY, but one in $ on line 2; name"#;
     user.fails(&load("mixed --skip-invalid"), mixed);
-    user.fails(&load("yen dollars"), "but JPY on line 2 of yen");
+    user.fails(&load("yen dollars"), "but one in JPY on line 2 of yen");
     user.ok(&load("yen"));
     assert_eq!(total(&user, "t"), "3");
     user.ok(&load("mixed --dimension-column currency"));
@@ -153,7 +154,8 @@ fn a_refused_load_of_readings_stores_nothing_and_its_flag_repairs_it() {
         line 3 of d/a.";
     user.write("dollars", table("1,$5,0"));
     user.write("euros", table("2,7€,0"));
-    let currencies = "euros, line 2: the currency is €, but $ on line 2 of dollars";
+    let currencies =
+        "euros, line 2: the tenant \"t0\" has an amount in €, but one in $ on line 2 of dollars";
     user.fails(
         "load dollars euros --tenant t0 --value-column n",
         currencies,
@@ -322,7 +324,7 @@ fn a_void_reads_a_german_export_as_its_load_did() {
             "de, line 3: \"12,50\" shows that the file needs --decimal ',', which is used\n",
             "shows that the file needs --time-format '%d.%m.%Y', which",
             "shows that the file needs --time-suffix range, which",
-            "de, line 4: \"Summe\" marks the last row as one of totals",
+            "is left out as a total",
         ] {
             assert!(loaded.stderr.contains(told), "{loaded:?}");
             assert!(voided.stderr.contains(told), "{voided:?}");

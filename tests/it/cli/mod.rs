@@ -15,6 +15,7 @@ mod load_checks;
 pub(crate) mod load_exports;
 pub(crate) mod load_files;
 pub(crate) mod load_readings;
+mod load_rules;
 pub(crate) mod load_times;
 pub(crate) mod manuals;
 pub(crate) mod meter_hints;

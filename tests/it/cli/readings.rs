@@ -195,10 +195,6 @@ fn an_export_loads_into_the_same_readings() {
     assert_eq!(out("readings z --format ndjson"), copy);
     out(&format!("void --readings {path}"));
     assert_eq!(out("readings --format ndjson"), copy);
-
-    let as_items = at(node.url(), &format!("load {path}"));
-    assert!(as_items.stderr.contains("add --readings"), "{as_items:?}");
-    assert_eq!(out("count a"), "a\t2\n");
 }
 
 #[test]

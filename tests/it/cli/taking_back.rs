@@ -115,7 +115,7 @@ fn void_takes_back_what_load_posted_with_the_same_arguments() {
 }
 
 #[test]
-fn void_refuses_an_export_of_readings_before_it_voids_any_item() {
+fn void_takes_an_export_for_readings_and_refuses_it_beside_items() {
     let node = Node::start(&[]);
     let user = User::of(node.url());
     user.ok("add a 1 2");
@@ -126,11 +126,11 @@ fn void_refuses_an_export_of_readings_before_it_voids_any_item() {
     );
     for format in ["ndjson", "json", "csv"] {
         let export = user.ok(&format!("readings a --format {format}"));
-        let piped = user.run(["void"], &export);
-        assert_eq!(piped.status.code(), Some(1), "{piped:?}");
+        let piped = user.types("void --dry-run", &export);
+        assert!(piped.stdout.contains("1 to void (n 5)"), "{piped:?}");
         user.write("export", &export);
-        for args in ["items export", "export --dry-run", "export --skip-invalid"] {
-            user.fails(&format!("void {args}"), "add --readings");
+        for args in ["items export", "export items --skip-invalid"] {
+            user.fails(&format!("void {args}"), "others are items");
         }
         assert_eq!(user.ok("count a"), "a\t2\n", "{format}");
     }
@@ -228,17 +228,23 @@ fn other_commands_tell_of_an_erased_tenant() {
         assert_eq!(user.fails(line, "is erased").stderr.lines().count(), 1);
     }
     user.write("rows", format!("id,tenant\n1,b\n{}", "1,a\n".repeat(300)));
-    let stopped = user.fails("load rows", "line 3: tenant is erased").stderr;
+    let loaded = user.types("load rows", "");
     assert!(
-        stopped.contains("--skip-invalid") && stopped.lines().count() < 15,
-        "{stopped}"
+        loaded
+            .stdout
+            .contains("1 acknowledged (1 new), 300 left out"),
+        "{loaded:?}"
     );
-    let skipped = user.fails("load rows --skip-invalid", "line 3: tenant is erased");
-    assert!(skipped.stdout.contains("300 rejected"), "{skipped:?}");
-    let added = user.fails("add a 1", "is erased").stderr;
-    for stderr in [&added, &stopped, &skipped.stderr] {
-        let hints = stderr.matches("headcount erase --reopen").count();
-        assert_eq!(hints, stderr.matches("is erased").count(), "{stderr}");
+    assert!(
+        loaded.stderr.contains("line 3: the tenant \"a\" is erased"),
+        "{loaded:?}"
+    );
+    for stderr in [user.fails("add a 1", "is erased").stderr, loaded.stderr] {
+        assert_eq!(
+            stderr.matches("headcount erase --reopen").count(),
+            1,
+            "{stderr}"
+        );
     }
     assert!(user.types("usage a", "").stderr.contains("is erased"));
     assert!(user.ok("usage a --json").contains("\"erased\":true"));

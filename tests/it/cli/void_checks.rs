@@ -48,10 +48,14 @@ fn an_unknown_id_or_one_of_the_other_kind_stops_the_whole_void() {
         ("void --tenant a", "id\nu1\nr1\n", "line 3: the id \"r1\""),
         ("void --tenant a", "id\nu1\n..\n", "line 3"),
         ("void --tenant a --unchecked", "id\nu1\n..\n", "line 3"),
-        ("void --readings", "", "no ids"),
     ] {
         refuses(&user, line, input, why);
     }
+    assert!(
+        user.types("void --readings", "")
+            .stdout
+            .starts_with("Nothing was voided")
+    );
     assert_eq!(user.ok("void a u1 u1"), "1 voided\n");
     assert_eq!(user.ok("void a u1 u2"), "1 voided, 1 voided already\n");
     assert_eq!(user.ok("void --readings a r1"), "1 voided (tokens 900)\n");

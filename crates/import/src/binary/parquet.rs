@@ -23,7 +23,7 @@ use crate::json::object;
 use crate::options::Role;
 use crate::quote::shown;
 use crate::row_id::Cells;
-use crate::rows::Rows;
+use crate::rows::{NO_EXPORT, Rows};
 use crate::value::Value;
 use crate::{Format, Problem, ROW_BYTES_MAX, ReadError, Warning, unused};
 
@@ -59,10 +59,13 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     let reader = SerializedFileReader::new(file.try_clone()?).map_err(damaged)?;
     let schema = reader.metadata().file_metadata().schema_descr().columns();
     let names: Vec<String> = schema.iter().map(|column| column.path().string()).collect();
+    if rows.options.as_posted() {
+        return Err(ReadError::File(NO_EXPORT.to_owned()));
+    }
     let places = find_columns(&names, rows).map_err(ReadError::File)?;
     rows.name_columns(places.labels(|at| names[at].clone()));
     rows.begin(Format::Parquet)?;
-    rows.check_names(1, &names)?;
+    rows.note_names(1, &names)?;
     let mut wanted = wanted(schema, &names, &places, rows)?;
     if rows.options.has_id_from_row() {
         wanted.extend(all_columns(schema, &names)?);

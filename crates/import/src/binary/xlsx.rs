@@ -3,8 +3,9 @@
 //! Invariant: if several sheets match, that is an error; the reader never picks one.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
 use std::io::BufReader;
 
 use calamine::{DataRef, Reader, SheetType, SheetVisible, Xlsx, XlsxError};
@@ -16,7 +17,6 @@ use super::xlsx_meter::{Metered, Step};
 use crate::amount::{ONE_CURRENCY, currency_of_format};
 use crate::archive::Archive;
 use crate::columns::ColumnMap;
-use crate::label::is_label;
 use crate::names::is_named;
 use crate::options::Role;
 use crate::quote::{listed, shown};
@@ -33,6 +33,8 @@ const EXACT_BELOW: f64 = 1e15;
 const COLUMNS_MAX: usize = 16_384;
 /// Maximum number of sheets that are searched for the header.
 const SHEETS_MAX: usize = 1000;
+/// The most rows that Excel allows in a sheet.
+const SHEET_ROWS_MAX: usize = 1 << 20;
 /// Maximum number of cells that are read, which bounds the time. The empty cells before the last
 /// cell of a row or of the header count too.
 const CELLS_MAX: usize = 1_000_000_000;
@@ -127,6 +129,7 @@ fn read_sheet(book: &mut Workbook<'_>, rows: &mut Rows<'_>) -> Result<(), ReadEr
         times.set_epoch(epoch(book, options));
     }
     let mut formulas = vec![Formulas::default(); header.places.cells.len()];
+    let (mut tenants, hasher) = (Vec::new(), RandomState::new());
     let ColumnMap { names, roles, .. } = header.places.clone();
     each_row(book, &sheet, skipped, options, &mut |record, extras| {
         rows.lines = record.line;
@@ -138,16 +141,22 @@ fn read_sheet(book: &mut Workbook<'_>, rows: &mut Rows<'_>) -> Result<(), ReadEr
         if header.absorbs(record, rows)? {
             return Ok(true);
         }
-        for (formulas, at) in formulas.iter_mut().zip(&header.places.cells) {
-            // A row of totals is left out, whatever its formulas give.
-            let counts = |column| column == at && !record.cells().any(is_label);
-            let found = extras.formulas.iter().filter(|(column, _)| counts(column));
-            found.for_each(|(_, is_zero)| formulas.add(record.line, *is_zero));
-        }
         let value = |at: usize, role: Role| {
             let other = extras.value(at, role);
             other.unwrap_or_else(|| Value::Text(record.cell(at).into()))
         };
+        // A row of totals is left out, whatever its formulas give.
+        if header.is_dated(value) {
+            for (formulas, at) in formulas.iter_mut().zip(&header.places.cells) {
+                let found = extras.formulas.iter().filter(|(column, _)| column == at);
+                found.for_each(|(_, is_zero)| formulas.add(record.line, *is_zero));
+            }
+            if rows.options.meters() > 0 && tenants.len() < SHEET_ROWS_MAX {
+                let tenant = header.places.cells_of(Role::Tenant).next();
+                let hash = hasher.hash_one(tenant.map(|at| record.cell(at)));
+                tenants.push((record.line, hash));
+            }
+        }
         header.row(record, value, rows).map(|()| true)
     })?;
     for ((formulas, name), role) in formulas.iter().zip(names).zip(roles) {
@@ -161,20 +170,22 @@ fn read_sheet(book: &mut Workbook<'_>, rows: &mut Rows<'_>) -> Result<(), ReadEr
             ));
         }
     }
-    check_currencies(book, &sheet, &header.places, skipped, rows)
+    // A void must accept the files of a wrong load.
+    if options.for_void {
+        return Ok(());
+    }
+    check_currencies(book, &sheet, &header.places, &tenants)
 }
 
-/// Fails if the number formats of an amount column have several currencies after line `skipped`.
+/// Fails if the number formats of a tenant's amounts in one column have several currencies.
+/// `tenants` has each row's line, and the hash of its tenant.
 fn check_currencies(
     book: &mut Workbook<'_>,
     sheet: &str,
     places: &ColumnMap,
-    skipped: u64,
-    rows: &mut Rows<'_>,
+    tenants: &[(u64, u64)],
 ) -> Result<(), ReadError> {
-    let columns = places.cells.iter().zip(&places.roles);
-    let amounts = columns.filter(|(_, role)| **role == Role::Amount);
-    let mut firsts = BTreeMap::from_iter(amounts.map(|(column, _)| (*column, "")));
+    let amounts = Vec::from_iter(places.cells_of(Role::Amount));
     book.step.set(Step::NextCell);
     let mut cells = book.xlsx.worksheet_cells_reader(sheet).map_err(damaged)?;
     let formats = cells
@@ -186,23 +197,29 @@ fn check_currencies(
     let currencies = Vec::from_iter(codes.map(str::to_owned));
     // The library can't return formulas and styles together, so this takes a second pass.
     let different = BTreeSet::from_iter(currencies.iter().filter(|currency| !currency.is_empty()));
-    if firsts.is_empty() || different.len() < 2 {
+    if amounts.is_empty() || different.len() < 2 {
         return Ok(());
     }
     // The first pass has measured every cell, and this one skips many of them in one call.
     book.step.set(Step::Measured);
+    let mut firsts = HashMap::new();
     while let Some((row, column, style)) = cells.next_style_id().map_err(damaged)? {
         let (line, currency) = (u64::from(row) + 1, currencies[style].as_str());
-        let is_read = (skipped + 1..=rows.lines).contains(&line) && !currency.is_empty();
-        match firsts.get_mut(&(column as usize)).filter(|_| is_read) {
-            Some(first) if first.is_empty() => *first = currency,
-            Some(first) if *first != currency => {
-                let [currency, first] = [currency, *first].map(shown);
-                let why =
-                    format!("the currency is {currency}, but above it is {first}; {ONE_CURRENCY}");
-                return Err(ReadError::Line(line, why));
-            }
-            _ => {}
+        if currency.is_empty() || !amounts.contains(&(column as usize)) {
+            continue;
+        }
+        let Ok(at) = tenants.binary_search_by_key(&line, |(line, _)| *line) else {
+            continue;
+        };
+        let (first, its_line) =
+            *(firsts.entry((tenants[at].1, column))).or_insert((currency, line));
+        if first != currency {
+            let [currency, first] = [currency, first].map(shown);
+            let why = format!(
+                "the tenant has the currency {currency}, but {first} on line {its_line}; \
+                 {ONE_CURRENCY}"
+            );
+            return Err(ReadError::Line(line, why));
         }
     }
     Ok(())

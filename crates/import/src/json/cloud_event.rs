@@ -3,7 +3,6 @@
 //! Invariant: events go through the parser of `POST /events`, and readings get the same id as in
 //! `POST /readings`, so an event that is both posted and loaded counts once.
 
-use headcount_model::REVISION_MAX;
 use headcount_parse::parse_cloud_event;
 use jiff::Timestamp;
 
@@ -49,18 +48,6 @@ pub(super) fn key<'j>(object: &Members<'j>, role: Role, rows: &Rows<'_>) -> Opti
         }),
         _ => None,
     }
-}
-
-/// Notes the attribute `revision`, which `POST /readings` reads too.
-pub(super) fn note_revision(object: &Members<'_>, rows: &mut Rows<'_>) {
-    let value = find(object, "revision", Role::Id);
-    let digits = value
-        .filled()
-        .filter(|bytes| bytes.iter().all(u8::is_ascii_digit));
-    let number = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
-    let revision = number.filter(|number| *number <= REVISION_MAX);
-    let is_invalid = revision.is_none() && !matches!(value, Value::Null | Value::Missing);
-    (rows.context.revision, rows.context.has_invalid_revision) = (revision, is_invalid);
 }
 
 pub(super) fn take(line: u64, json: &str, rows: &mut Rows<'_>) -> Result<(), ReadError> {

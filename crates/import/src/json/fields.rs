@@ -72,7 +72,7 @@ impl Fields {
         rows.context.is_cloud_event = is_cloud_event && rows.options.readings.is_some();
         (rows.context.revision, rows.context.has_invalid_revision) = (None, false);
         if rows.context.is_cloud_event {
-            cloud_event::note_revision(&object, rows);
+            rows.note_revision(&find(&object, "revision", Role::Id));
             return self.take_plain(line, &object, rows).map(|()| None);
         } else if is_cloud_event {
             if self.takes_cloud_event(&object, rows)? {
@@ -97,6 +97,13 @@ impl Fields {
         object: &Members<'_>,
         rows: &mut Rows<'_>,
     ) -> Result<(), ReadError> {
+        let has_values = posted::has_values(object);
+        if has_values {
+            rows.take_for_readings();
+        }
+        // With flags for columns, the rows only happen to have a field of that name.
+        rows.is_own_export = rows.options.as_posted()
+            || has_values && rows.options.id_column.is_none() && rows.options.meters() == 0;
         let (time, keys) = (rows.options.time_index(), rows.options.keys());
         if rows.options.has_id_from_row() {
             reading::hash(line, object, rows)?;
@@ -108,8 +115,6 @@ impl Fields {
         }
         if rows.options.as_posted() {
             return posted::take(line, object, &values[..keys], rows);
-        } else if rows.options.readings.is_none() && posted::has_values(object) {
-            rows.warn(line, Warning::UnusedValues, b"values")?;
         }
         // The messages are expensive to build, and the read-ahead pass discards them.
         let is_told = !matches!(rows.earlier, Earlier::Asked);

@@ -164,7 +164,18 @@ pub(super) fn not_an_object(json: &str, error: &serde_json::Error) -> Problem {
     } else {
         ""
     };
-    Problem::Json(format!("is not JSON: {what} in {example}{hint}"))
+    let field = field_at(json, error).map(|name| format!(" for the field {}", shown(name)));
+    let field = field.unwrap_or_default();
+    Problem::Json(format!("is not JSON: {what}{field} in {example}{hint}"))
+}
+
+/// The field whose value is a bare word such as `NaN`, if that is the `error`.
+fn field_at<'j>(json: &'j str, error: &serde_json::Error) -> Option<&'j str> {
+    let line = json.lines().nth(error.line().checked_sub(1)?)?;
+    let (before, value) = line.get(..error.column())?.rsplit_once(':')?;
+    let name = before.trim_end().strip_suffix('"')?.rsplit('"').next();
+    let is_word = |word: &str| !word.is_empty() && word.chars().all(char::is_alphabetic);
+    name.filter(|_| is_word(value.trim_start_matches([' ', '-'])))
 }
 
 /// The dotted paths of an object's values, with their JSON.

@@ -9,8 +9,7 @@ use headcount_model::{
     DIMENSIONS_MAX, Decimal, DecimalError, VALUES_MAX, check_dimension, check_meter_name, is_mark,
 };
 
-use super::cloud_event;
-use super::object::{Members, members, of_role};
+use super::object::{Members, find, members, of_role};
 use crate::amount::TOO_LARGE;
 use crate::options::Role;
 use crate::quote::shown;
@@ -22,13 +21,11 @@ use crate::{NamedColumn, Problem, ReadError};
 
 const FIELDS: [&str; 6] = ["tenant", "id", "time", "values", "dimensions", "revision"];
 
-/// The error for a file that is not JSON.
-pub(crate) const NOT_JSON: &str = "--readings takes JSON, as headcount readings --format ndjson \
-    writes it; for a table, name its amounts with --value-column instead";
 const UNKNOWN: &str = "is unknown: a reading has tenant, id, time, values, dimensions and \
-    revision. For other JSON, use --value-column in place of --readings";
-const NO_ID: &str = "has no id, so it would count again if it were posted again; an export lacks \
-    the ids that its service keeps only as hashes. Load such readings from their source";
+    revision. For other JSON, name its amounts with --value-column, or its items with --id-column";
+pub(crate) const NO_ID: &str = "has no id, so it would count again if it were posted again; an \
+    export lacks the ids that its service keeps only as hashes. Load such readings from their \
+    source";
 const NO_NAME: &str = "needs a name of 1 to 64 bytes, without control characters and any of ,:/=";
 const NO_NUMBER: &str = "must be a number like 820, \"-0.0125\" or 1.5e3";
 const TWICE: &str = "occurs more than once";
@@ -56,8 +53,7 @@ pub(super) fn take(
     keys: &[Value<'_>],
     rows: &mut Rows<'_>,
 ) -> Result<(), ReadError> {
-    let is_lacking = |key: &Value<'_>| key.spelt().is_ok_and(|text| text.is_empty());
-    let lacking = keys.iter().position(is_lacking);
+    let lacking = keys.iter().position(Value::is_empty);
     rows.context.posted = match (parse(object), lacking.map(|at| rows.options.role(at))) {
         (Ok(posted), None) => posted,
         (Err(problem), _) => return rows.invalid(line, &problem),
@@ -70,7 +66,7 @@ pub(super) fn take(
             return rows.invalid(line, &Problem::Unusable("the reading", why));
         }
     };
-    cloud_event::note_revision(object, rows);
+    rows.note_revision(&find(object, "revision", Role::Id));
     rows.row(line, |at| &keys[at])
 }
 
@@ -97,22 +93,34 @@ fn parse(object: &Members<'_>) -> Result<Posted, Problem> {
 }
 
 impl Posted {
-    fn add_values(&mut self, json: &str) -> Result<(), Problem> {
-        for (name, json) in present("values", json)? {
-            let refused = |why| Problem::Cell("value", format!("of {}", shown(&name)), why);
-            let value = of_role(json, Role::Amount);
-            let text = value.spelt().map_err(|_| refused(NO_NUMBER))?;
-            let amount = match Decimal::value(&String::from_utf8_lossy(&text)) {
-                Ok(amount) => amount,
-                Err(DecimalError::Form) => return Err(refused(NO_NUMBER)),
-                Err(DecimalError::TooLarge(_)) => return Err(refused(TOO_LARGE)),
-            };
-            if self.values.len() == VALUES_MAX {
-                return Err(refused("is beyond the 16 that a reading may have"));
-            }
-            add_name(&mut self.columns.values, &name).map_err(refused)?;
-            self.values.push(Some(amount));
+    /// The reading in the cells of a CSV export, which has a row for each meter.
+    pub(crate) fn of_cells(meter: &str, value: &str, dimensions: &str) -> Result<Self, Problem> {
+        let mut posted = Self::default();
+        posted.add_value(meter.as_bytes(), &Value::Text(value.as_bytes().into()))?;
+        if !dimensions.is_empty() {
+            posted.add_dimensions(dimensions)?;
         }
+        Ok(posted)
+    }
+
+    fn add_values(&mut self, json: &str) -> Result<(), Problem> {
+        present("values", json)?
+            .try_for_each(|(name, json)| self.add_value(&name, &of_role(json, Role::Amount)))
+    }
+
+    fn add_value(&mut self, meter: &[u8], value: &Value<'_>) -> Result<(), Problem> {
+        let refused = |why| Problem::Cell("value", format!("of {}", shown(meter)), why);
+        let text = value.spelt().map_err(|_| refused(NO_NUMBER))?;
+        let amount = match Decimal::value(&String::from_utf8_lossy(&text)) {
+            Ok(amount) => amount,
+            Err(DecimalError::Form) => return Err(refused(NO_NUMBER)),
+            Err(DecimalError::TooLarge(_)) => return Err(refused(TOO_LARGE)),
+        };
+        if self.values.len() == VALUES_MAX {
+            return Err(refused("is beyond the 16 that a reading may have"));
+        }
+        add_name(&mut self.columns.values, meter).map_err(refused)?;
+        self.values.push(Some(amount));
         Ok(())
     }
 

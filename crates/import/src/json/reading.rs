@@ -10,7 +10,7 @@ use crate::options::Role;
 use crate::row_id::Cells;
 use crate::rows::{Rows, SEARCHED_ROWS_MAX};
 use crate::value::Value;
-use crate::{Problem, ReadError, Warning};
+use crate::{Event, Problem, ReadError};
 
 /// Maximum depth of a row that is hashed.
 const DEPTH_MAX: usize = 32;
@@ -20,8 +20,8 @@ const DEPTH_MAX: usize = 32;
 pub(super) struct More {
     /// For each field, whether any row had it.
     seen: Vec<bool>,
-    /// The error if no row has any value: with `--null`, every row would be left out.
-    no_value: Option<ReadError>,
+    /// For each field that the first row lacks: its index, the line, and the error if all rows do.
+    unseen: Option<Vec<(usize, u64, String)>>,
     /// The field of currencies that no flag selects.
     currency: Option<String>,
     /// The number of rows that were searched for that field.
@@ -48,23 +48,21 @@ impl More {
         values.collect()
     }
 
-    /// Returns a problem if the row needs a value field that no row so far has had.
+    /// Returns a problem if no row so far has had any of the value fields.
     pub(super) fn check(
         &mut self,
         line: u64,
         object: &Members<'_>,
         rows: &Rows<'_>,
     ) -> Option<Problem> {
-        let seen = &self.seen[..rows.options.meters()];
-        let name = rows.wanted[rows.options.keys() + seen.iter().position(|is_seen| !is_seen)?];
-        let has_any = seen.contains(&true);
-        if rows.options.nulls.is_empty() && !(rows.context.is_cloud_event && has_any) {
-            return Some(Problem::NoField(missing(name, object, rows)));
-        }
-        if !has_any && self.no_value.is_none() {
-            self.no_value = Some(ReadError::Line(line, missing(name, object, rows)));
-        }
-        None
+        let why = |at: usize| missing(rows.wanted[rows.options.keys() + at], object, rows);
+        self.unseen.get_or_insert_with(|| {
+            let unseen = (0..self.seen.len()).filter(|at| !self.seen[*at]);
+            unseen.map(|at| (at, line, why(at))).collect()
+        });
+        let values = &self.seen[..rows.options.meters()];
+        let has_none = !values.is_empty() && !values.contains(&true);
+        (has_none && rows.options.nulls.is_empty()).then(|| Problem::NoField(why(0)))
     }
 
     /// Notes the row's currency. Listing all fields is slow, so only the first rows are searched.
@@ -80,19 +78,13 @@ impl More {
     }
 
     pub(super) fn finish(self, rows: &mut Rows<'_>) -> Result<(), ReadError> {
-        let has_value = self
-            .seen
-            .iter()
-            .take(rows.options.meters())
-            .any(|is_seen| *is_seen);
-        match (self.no_value, self.seen.iter().position(|is_seen| !is_seen)) {
-            (Some(error), _) if !has_value => Err(error),
-            (_, Some(at)) if rows.has_items => {
-                let name = rows.wanted[rows.options.keys() + at];
-                rows.warn(rows.lines, Warning::NoField, name.as_bytes())
+        for (at, line, why) in self.unseen.iter().flatten() {
+            if !self.seen[*at] {
+                let (line, name) = (*line, rows.wanted[rows.options.keys() + at]);
+                rows.tell(Event::NoField { line, name, why })?;
             }
-            _ => Ok(()),
         }
+        Ok(())
     }
 }
 

@@ -1,59 +1,53 @@
-//! Reads a column of currencies that no flag selects, so that a load can refuse to add them up.
+//! Reports the units of amounts, so that a load can refuse to add up a tenant's two currencies.
 //!
-//! Invariant: the column is read only beside a value column whose whole name means money. Tokens,
-//! or a converted `amount_usd`, add up whatever the row's currency is.
+//! Invariant: a column of currencies is read unless a flag selects one, whatever the amounts are.
 
 use super::Rows;
-use crate::amount::usual_name;
+use super::export::lists_readings;
+use crate::amount::{ONE_CURRENCY, usual_name};
 use crate::suspect::Suspect;
 use crate::value::Value;
-use crate::{Event, ReadError};
+use crate::{Event, ReadError, Unit};
 
-const MONEY: &str = "amount cost price total subtotal charge fee revenue spend tax net gross";
-/// What may stand before or after one of [`MONEY`].
-const QUALIFIERS: &str = "total net gross unit line billed effective blended unblended due paid \
-    transaction invoice payment order cents micros value";
 /// The number of characters of a cell that are compared and shown.
-const CURRENCY_CHARS_MAX: usize = 40;
+const UNIT_CHARS_MAX: usize = 64;
+const BY_CURRENCY: &str = "name the column of currencies with --dimension-column, and group every \
+    total of money by it";
+const BY_METER: &str = "omit --value-column, so that each value of the export counts in its meter";
 
-/// Splits a name such as `data.Net Amount` into its parent and its letters: `data`, `netamount`.
-fn split(name: &str) -> (String, String) {
-    let name = name.to_lowercase().replace([' ', '_', '-'], "");
-    let (parent, last) = name.rsplit_once(['.', '/']).unwrap_or(("", &name));
-    (parent.to_owned(), last.to_owned())
+/// The letters before `currency` in a name such as `Billing Currency` or `cost.currencyCode`.
+fn qualifier(name: &str) -> Option<String> {
+    let letters = letters(name);
+    let before = letters.trim_end_matches("code").strip_suffix("currency")?;
+    (!before.ends_with("con")).then(|| before.to_owned())
 }
 
-fn is_money(letters: &str) -> bool {
-    let rests = |word| [letters.strip_prefix(word), letters.strip_suffix(word)];
-    let mut rests = MONEY.split(' ').flat_map(rests).flatten();
-    rests.any(|rest| rest.is_empty() || QUALIFIERS.split(' ').any(|word| word == rest))
-}
-
-/// How well the column `name` fits as the currency of the column `value`; `None` if it does not.
-fn fit(name: &str, value: &str) -> Option<u8> {
-    let ((parent, name), (its_parent, value)) = (split(name), split(value));
-    let has_money = is_money(&value) || value == "value" && is_money(&split(&parent).1);
-    let rank = match name.trim_end_matches("code").strip_suffix("currency")? {
-        "" => 0,
-        "billing" => 1,
-        of if of == value => 2,
-        _ => return None,
-    };
-    (has_money && parent == its_parent).then_some(rank)
+fn letters(name: &str) -> String {
+    (name.to_lowercase()).replace(|letter: char| !letter.is_alphanumeric(), "")
 }
 
 impl Rows<'_> {
-    /// Which of the columns `names` has the currency of a meter, unless a flag selects that one.
-    pub(crate) fn currency_column(&self, names: &[impl AsRef<str>]) -> Option<usize> {
-        // A void must accept the files of a wrong load.
-        let readings = self.options.readings.as_ref();
-        let values = &readings.filter(|_| !self.options.for_void)?.values;
+    /// Which of the columns `names` has the unit of the amounts, unless a flag selects that one.
+    pub(crate) fn currency_column(&self, names: &[String]) -> Option<usize> {
+        let values = self.options.value_columns();
         let ranks = names.iter().enumerate().filter_map(|(at, name)| {
-            let fits = values.iter().map(|it| fit(name.as_ref(), &it.column));
-            Some((self.is_wanted(name.as_ref()), fits.max()??, at))
+            let before = match name.as_str() {
+                "meter" if lists_readings(names) => String::new(),
+                _ => qualifier(name)?,
+            };
+            // The currency of another object is not that of the amounts.
+            let parent = &name[..name.rfind(['.', '/']).map_or(0, |at| at + 1)];
+            values
+                .iter()
+                .find(|it| letters(&it.column).starts_with(&letters(parent)))?;
+            // `price_currency` fits `price` best, then the plainest name or that of the bill.
+            let is_its = |column: &str| !before.is_empty() && letters(column).starts_with(&before);
+            let is_own = values.iter().any(|it| is_its(&it.column));
+            let length = before.strip_suffix("billing").map_or(before.len(), |_| 1);
+            Some((!self.is_wanted(name), !is_own, length, at))
         });
-        let (is_wanted, _, at) = ranks.max()?;
-        (!is_wanted).then_some(at)
+        let (is_unused, .., at) = ranks.min()?;
+        is_unused.then_some(at)
     }
 
     /// Notes the next row's cell of that column.
@@ -62,44 +56,41 @@ impl Rows<'_> {
         cell.clone_into(&mut self.context.currency);
     }
 
-    /// Reports the currency of a row that counts, unless the row before had the same.
-    pub(super) fn tell_currency(&mut self, line: u64) -> Result<(), ReadError> {
-        if self.context.currency == self.told_currency {
-            return Ok(());
-        }
-        self.told_currency.clone_from(&self.context.currency);
-        let text = String::from_utf8_lossy(self.told_currency.trim_ascii()).to_uppercase();
-        if Suspect::is_null(&text) || text.trim_matches('-').is_empty() {
-            return Ok(());
-        }
-        let text = String::from_iter(text.escape_debug().take(CURRENCY_CHARS_MAX));
-        self.tell(Event::Currency {
+    /// Reports the units of a row that counts: the `symbols` of its amounts, and that cell.
+    pub(super) fn tell_units(
+        &mut self,
+        line: u64,
+        tenant: &str,
+        symbols: &[(usize, &str)],
+    ) -> Result<(), ReadError> {
+        let unit = |meter, name, remedy| Event::Unit {
             line,
-            meter: None,
-            currency: usual_name(&text),
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_currency_fits_only_beside_a_whole_name_of_money() {
-        for (name, value) in [
-            ("Currency", "Net Amount"),
-            ("currency_code", "amount_cents"),
-            ("BillingCurrency", "BilledCost"),
-            ("price_currency", "price"),
-            ("lineItem/CurrencyCode", "lineItem/UnblendedCost"),
-            ("data.amount.currency", "data.amount.value"),
-        ] {
-            assert!(fit(name, value).is_some(), "{name} {value}");
+            unit: Unit {
+                tenant,
+                meter,
+                name,
+                remedy,
+            },
+        };
+        for (at, symbol) in symbols {
+            self.tell(unit(
+                &self.options.value_columns()[*at].name,
+                symbol,
+                ONE_CURRENCY,
+            ))?;
         }
-        for value in "amount_usd|Amount (€)|total_tokens|UsageAmount|a.cost|value".split('|') {
-            assert_eq!(fit("currency", value), None, "{value}");
+        if self.context.currency.is_empty() {
+            return Ok(());
         }
-        assert_eq!(fit("fee_currency", "amount"), None);
+        let cell = String::from_utf8_lossy(self.context.currency.trim_ascii());
+        let text = String::from_iter(cell.escape_debug().take(UNIT_CHARS_MAX));
+        let code = text.to_uppercase();
+        if self.is_own_export {
+            self.tell(unit("", &text, BY_METER))
+        } else if Suspect::is_null(&code) || code.trim_matches('-').is_empty() {
+            Ok(())
+        } else {
+            self.tell(unit("", usual_name(&code), BY_CURRENCY))
+        }
     }
 }

@@ -4,20 +4,23 @@
 //! and the service would accept every item.
 
 mod currency;
+mod export;
 mod names;
 mod other_cells;
 mod reading;
 mod time;
-mod totals;
+mod undated;
 mod waiting;
 
 use std::borrow::Borrow;
 
 use headcount_model::{CheckedTenant, check_item_id};
 
-pub(crate) use self::other_cells::{amount_of, is_own_export};
+pub(crate) use self::export::{EXPORTED_COLUMNS, NO_EXPORT};
+pub(crate) use self::other_cells::amount_of;
 pub(crate) use self::reading::NO_DIMENSION;
-use self::totals::{Keys, Totals};
+use self::undated::Table;
+pub(crate) use self::undated::Undated;
 use crate::names::{is_named, parts};
 use crate::options::Role;
 use crate::path_columns::PathColumns;
@@ -25,6 +28,7 @@ use crate::quote::shown;
 use crate::source::{Earlier, Source};
 use crate::survey::{Backlog, Context, Survey};
 use crate::time::Times;
+use crate::total::{is_like_id, says_total};
 use crate::value::Value;
 use crate::{Detected, Event, Format, Options, Problem, ReadError, Sink, Warning};
 
@@ -35,6 +39,8 @@ pub(crate) const SEARCHED_ROWS_MAX: u8 = 10;
 pub(crate) struct Rows<'a> {
     pub name: &'a str,
     pub options: &'a Options,
+    /// [`Options::for_readings`], until they are used.
+    for_readings: Option<&'a Options>,
     /// [`Options::wanted`].
     pub wanted: Vec<&'a str>,
     /// [`Options::nulls_by_column`].
@@ -58,14 +64,15 @@ pub(crate) struct Rows<'a> {
     pub searches_left: u8,
     /// The name of the time column that no flag selects, once it is found.
     pub unused_times: Option<String>,
-    /// Whether the table has the header of one of Headcount's CSV exports.
+    /// Whether the table has the header of one of Headcount's CSV exports, or the row is JSON in
+    /// the form of a post.
     pub is_own_export: bool,
-    /// [`Context::currency`] of the latest reading.
-    told_currency: Vec<u8>,
     survey: Survey,
     /// The rows that wait for the survey.
     backlog: Option<Backlog>,
-    totals: Totals,
+    table: Table,
+    /// How many rows without a time were named in a warning.
+    undated_named: u8,
     /// With `--id-from-row`, the hash of the current row.
     pub row_hash: Value<'static>,
     warned: Vec<Warning>,
@@ -80,8 +87,9 @@ impl<'a> Rows<'a> {
         let mut rows = Self {
             name: source.name,
             options,
-            wanted: options.wanted(),
-            nulls: options.nulls_by_column(),
+            for_readings: source.for_readings,
+            wanted: Vec::new(),
+            nulls: Vec::new(),
             path: source.path,
             earlier: source.earlier,
             detected: Detected::default(),
@@ -91,21 +99,31 @@ impl<'a> Rows<'a> {
             context: Context::default(),
             has_any: false,
             has_items: false,
-            times: (options.time.as_ref()).map(|time| Times::new(time, options.readings.is_some())),
-            searches_left: u8::from(options.time.is_none()) * SEARCHED_ROWS_MAX,
+            times: None,
+            searches_left: 0,
             unused_times: None,
             is_own_export: false,
-            told_currency: Vec::new(),
             survey: Survey::new(options),
             backlog: None,
-            totals: Totals::new(options.meters()),
+            table: Table::default(),
+            undated_named: 0,
             row_hash: Value::Missing,
             warned: Vec::new(),
             warned_dimensions: Vec::new(),
             sink,
         };
-        rows.name_columns(options.wanted().into_iter().map(str::to_owned).collect());
+        rows.set_options(options);
         rows
+    }
+
+    fn set_options(&mut self, options: &'a Options) {
+        self.options = options;
+        (self.wanted, self.nulls) = (options.wanted(), options.nulls_by_column());
+        let times = |time| Times::new(time, options.readings.is_some());
+        self.times = options.time.as_ref().map(times);
+        self.searches_left = u8::from(options.time.is_none()) * SEARCHED_ROWS_MAX;
+        self.survey = Survey::new(options);
+        self.name_columns(options.wanted().into_iter().map(str::to_owned).collect());
     }
 
     #[inline]
@@ -141,19 +159,6 @@ impl<'a> Rows<'a> {
             && self.wanted[1..].iter().all(|column| self.path.has(column))
     }
 
-    /// Warns if the column names show that the table holds CloudEvents or exported readings.
-    pub(crate) fn check_names(&mut self, line: u64, names: &[String]) -> Result<(), ReadError> {
-        let has = |wanted: &str| names.iter().any(|name| name == wanted);
-        self.is_own_export = is_own_export(names);
-        if has("specversion") {
-            self.warn(line, Warning::CloudEvent, b"specversion")?;
-        }
-        if self.options.readings.is_none() && has("meter") && has("value") {
-            self.warn(line, Warning::UnusedValues, b"value")?;
-        }
-        Ok(())
-    }
-
     /// Whether the file has a plain row, see [`Earlier`]; `None` if that can't be known.
     pub(crate) fn has_plain_rows(&mut self) -> Result<Option<bool>, ReadError> {
         let again = match self.earlier {
@@ -181,9 +186,12 @@ impl<'a> Rows<'a> {
     /// Sets the format, notes a currency in the file's path, and sends `Event::Detected`.
     pub(crate) fn begin(&mut self, format: Format) -> Result<(), ReadError> {
         self.detected.format = format.name();
-        let (path, names) = (self.path, Vec::from_iter(self.path.names()));
+        let (path, names) = (
+            self.path,
+            Vec::from_iter(self.path.names().map(str::to_owned)),
+        );
         if let Some(at) = self.currency_column(&names) {
-            self.note_currency(&path.value(names[at]));
+            self.note_currency(&path.value(&names[at]));
         }
         self.tell_detected()
     }
@@ -226,15 +234,13 @@ impl<'a> Rows<'a> {
         let time = self.options.time_index().map(&value);
         let (tenant, time) = (tenant.as_ref(), time.as_ref());
         let more = Vec::from_iter((self.options.keys()..self.wanted.len()).map(&value));
-        let checked = self.item(
+        self.item(
             line,
             value(0).borrow(),
             tenant.map(V::borrow),
             time.map(V::borrow),
             &more,
-        );
-        self.context.label = None;
-        checked
+        )
     }
 
     fn item<'v>(
@@ -245,8 +251,15 @@ impl<'a> Rows<'a> {
         time: Option<&Value<'_>>,
         more: &[impl Borrow<Value<'v>>],
     ) -> Result<(), ReadError> {
+        let is_undated = match time {
+            Some(time) => !time.has_digit(),
+            None => id.is_empty() || tenant.is_some_and(Value::is_empty),
+        };
         if self.is_null(0, id) || tenant.is_some_and(|tenant| self.is_null(1, tenant)) {
-            self.tell_left_out(line, more)?;
+            let amounts = self.tell_left_out(more)?;
+            if !is_undated {
+                self.add_dated(line, id, &amounts)?;
+            }
             return self.null();
         }
         let amounts = self.amounts(line, more)?;
@@ -261,25 +274,23 @@ impl<'a> Rows<'a> {
             .map(|value| self.time(line, value))
             .transpose()?
             .transpose();
-        let has_names = id_text.is_ok() && name.is_ok();
-        let lacks_time = time.map_or(!has_names, |time| ms.is_err() && !has_digit(time));
-        if lacks_time || self.options.meters() > 0 {
-            let keys = [Some(id), tenant, time].into_iter().flatten();
-            let cells = keys.chain(more.iter().map(|value| -> &Value<'_> { value.borrow() }));
-            self.find_label(cells.filter_map(Value::filled));
-            let names = id_text.as_deref().ok().zip(name.as_deref().ok());
-            let keys = Keys {
-                lacks_time,
-                has_names,
-                is_own: names.is_some_and(|(id, tenant)| self.is_own(id, tenant)),
-            };
-            if self.takes_totals(line, keys, &amounts.values)? {
-                return Ok(());
-            }
+        if !is_undated {
+            self.add_dated(line, id, &amounts.values)?;
         }
-        self.refuse_subtotals()?;
         let (id_text, name, ms) = match (&id_text, &name, &ms) {
             (Ok(id), Ok(name), Ok(ms)) => (&**id, &**name, *ms),
+            (.., Err(problem)) | (_, Err(problem), _) | (Err(problem), ..)
+                if is_undated && !amounts.is_malformed && !self.is_like_usage(id, tenant) =>
+            {
+                let id = id.filled().filter(|_| !self.options.has_id_from_row());
+                let others = more.iter().map(|value| -> &Value<'_> { value.borrow() });
+                let others = [tenant, time].into_iter().flatten().chain(others);
+                let cells = id.into_iter().chain(others.filter_map(Value::filled));
+                let mut row = Undated::new(line, id.unwrap_or_default(), cells, problem.clone());
+                row.says_total |= self.context.says_total;
+                row.amounts = amounts.values;
+                return self.add_undated(row);
+            }
             (Err(problem), ..) | (_, Err(problem), _) | (.., Err(problem)) => {
                 return self.invalid(line, problem);
             }
@@ -299,13 +310,17 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// See [`Keys::is_own`]. Beside `--tenant`, an id without a digit may be a foreign label.
-    fn is_own(&self, id: &str, tenant: &str) -> bool {
-        let (label, has_tenant) = (self.context.label.as_deref(), self.options.tenant.is_none());
-        let has_id =
-            !self.options.has_id_from_row() && !label.is_some_and(|text| id.contains(text));
-        let has_digit = || id.bytes().any(|byte| byte.is_ascii_digit());
-        has_id && (has_tenant || has_digit()) || has_tenant && label == Some(tenant)
+    /// Whether a row without a time is like usage all the same. Exports give their totals and
+    /// footers no id, or words for one. Where no amount can tell, a tenant is a sign of usage too,
+    /// and so may be the other parts of a composite id.
+    fn is_like_usage(&self, id: &Value<'_>, tenant: Option<&Value<'_>>) -> bool {
+        let id = id.filled().filter(|_| !self.options.has_id_from_row());
+        let tenant = tenant.and_then(Value::filled);
+        let has_total = id.into_iter().chain(tenant).any(says_total);
+        let has_other_names = tenant.is_some() || id.is_none() && self.wanted[0].contains(',');
+        self.is_own_export
+            || id.is_some_and(is_like_id)
+            || self.options.meters() == 0 && has_other_names && !has_total
     }
 
     /// Sends a validated item to the sink.
@@ -369,7 +384,7 @@ impl<'a> Rows<'a> {
     }
 
     pub(crate) fn invalid(&mut self, line: u64, problem: &Problem) -> Result<(), ReadError> {
-        (self.has_any, self.context.label) = (true, None);
+        self.has_any = true;
         let element = self.context.element;
         self.tell(Event::Invalid {
             line,
@@ -423,9 +438,4 @@ impl<'a> Rows<'a> {
             waiting,
         })
     }
-}
-
-/// Whether a cell is meant as a time, even if it is none.
-fn has_digit(value: &Value<'_>) -> bool {
-    (value.spelt()).is_ok_and(|text| text.iter().any(u8::is_ascii_digit))
 }

@@ -11,6 +11,7 @@ use super::Rows;
 use crate::options::Role;
 use crate::quote::shown;
 use crate::suspect::Suspect;
+use crate::total::is_label;
 use crate::value::{NOT_TEXT, Value};
 use crate::{Format, Problem, ReadError, Warning};
 
@@ -42,13 +43,20 @@ impl Rows<'_> {
         }
     }
 
+    /// Whether the row has its names exactly as the service takes or exports them. An export with
+    /// another delimiter has been through a spreadsheet.
+    #[inline]
+    pub(super) fn has_exact_names(&self) -> bool {
+        self.is_own_export && (!self.is_text_table() || self.detected.delimiter == Some(','))
+    }
+
     /// Fails if `text` can't be trusted in this role.
     #[inline]
     pub(crate) fn refuse_suspect(&self, role: Role, text: &str) -> Result<(), Problem> {
-        let as_id = || (role == Role::Id).then(|| Suspect::of_id(text))?;
+        let as_id = || (role == Role::Id && is_label(text)).then_some(Suspect::Total);
         let suspect = match Suspect::of(text).or_else(as_id) {
             _ if self.is_garbled(text) => Suspect::Garbled,
-            Some(suspect) if suspect.is_refused_as(role, text) && !self.options.as_posted() => {
+            Some(suspect) if suspect.is_refused_as(role, text) && !self.has_exact_names() => {
                 suspect
             }
             _ => return Ok(()),
@@ -62,8 +70,7 @@ impl Rows<'_> {
     /// Warns of an id or a tenant that counts as written, but may not be meant so.
     #[inline]
     pub(crate) fn check_spelling(&mut self, line: u64, value: &str) -> Result<(), ReadError> {
-        // An export from the service has ids and tenants exactly as they were counted.
-        match self.warning_of(value).filter(|_| !self.options.as_posted()) {
+        match self.warning_of(value).filter(|_| !self.has_exact_names()) {
             Some(kind) => self.warn(line, kind, value.as_bytes()),
             None => Ok(()),
         }

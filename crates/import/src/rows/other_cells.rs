@@ -12,34 +12,10 @@ use super::Rows;
 use crate::options::Role;
 use crate::time::without_format;
 use crate::value::Value;
-use crate::{Event, Format, Problem, ReadError, Shown, ShownTime};
+use crate::{Event, Problem, ReadError, Shown, ShownTime};
 
 const MAY_BE_ESCAPED: &str = "has an apostrophe that a CSV export may have added for \
     spreadsheets. Void an unchanged export, or write the rows as NDJSON, which escapes nothing";
-
-/// Whether these are the columns of a CSV file from `headcount readings`, `headcount usage --meter`
-/// or the dashboard, in which every text is escaped by [`headcount_model::csv_field`].
-pub(crate) fn is_own_export(names: &[String]) -> bool {
-    let names = names.iter().map(|name| name.trim_start_matches('\u{feff}'));
-    let names = Vec::from_iter(names);
-    let grouped = names.strip_prefix(&["tenant"]).unwrap_or(&names);
-    let grouped = grouped.strip_suffix(&["of"]).unwrap_or(grouped);
-    names
-        == [
-            "tenant",
-            "id",
-            "time",
-            "revision",
-            "meter",
-            "value",
-            "dimensions",
-        ]
-        || names == ["tenant", "meter", "of", "value", "from", "to", "readings"]
-        || matches!(
-            grouped,
-            ["meter", "measure", .., "from", "to", "value", "exact"]
-        )
-}
 
 fn text_of(value: &Value<'_>) -> Option<String> {
     let text = String::from_utf8(value.spelt().ok()?.into_owned()).ok()?;
@@ -116,9 +92,7 @@ impl Rows<'_> {
         what: &'static str,
         cell: &'t str,
     ) -> Result<Cow<'t, str>, Problem> {
-        let is_text_table = [Format::Csv, Format::Xlsx].map(Format::name);
-        let name = csv_unescaped(cell).filter(|_| is_text_table.contains(&self.detected.format));
-        let Some(name) = name else {
+        let Some(name) = csv_unescaped(cell).filter(|_| self.is_text_table()) else {
             return Ok(cell.into());
         };
         if self.is_own_export {

@@ -1,7 +1,7 @@
 //! Turns a row into a reading: an item with a time, amounts, dimensions and a revision.
 //!
-//! Invariant: the service would accept the reading. If `--null` omits one value, the row's other
-//! values still count.
+//! Invariant: the service would accept the reading. An empty amount is an absent meter, as a null
+//! is in a post.
 
 use std::borrow::{Borrow, Cow};
 
@@ -9,15 +9,13 @@ use headcount_calendar::parse_time_us;
 use headcount_model::{Decimal, REVISION_MAX, check_dimension};
 
 use super::Rows;
-use crate::label::is_label;
 use crate::options::Role;
 use crate::quote::shown;
 use crate::survey::Misread;
 use crate::time::{Times, without_format};
 use crate::value::Value;
-use crate::{Event, NamedColumn, Problem, ReadError, Reading, ReadingOptions, Warning, amount};
+use crate::{Event, NamedColumn, Problem, ReadError, Reading, ReadingOptions, amount};
 
-const NO_VALUE: &str = "is empty, null or missing; --null COLUMN= leaves such values out";
 const NO_VALUES: &str = "has none of the values; --null '' leaves such rows out";
 const NO_REVISION: &str = "must be a whole number below 2^63, or a time; one without an offset \
     needs --tz";
@@ -29,11 +27,16 @@ const LOST_DIGITS: &str = "is a number so long that its last digits are lost; ex
 pub(crate) const NO_DIMENSION: &str = "must have at most 512 bytes, and no character U+0000";
 
 /// The amounts of a row.
+#[derive(Default)]
 pub(super) struct Amounts {
     /// One for each meter, unless it is left out or invalid.
     pub values: Vec<Option<Decimal>>,
+    /// The currencies that the amounts show, each with the index of its meter.
+    currencies: Vec<(usize, &'static str)>,
     /// Of the first invalid amount.
     problem: Option<Problem>,
+    /// Whether an invalid amount has digits, and so is no mere word.
+    pub is_malformed: bool,
 }
 
 impl Rows<'_> {
@@ -45,14 +48,15 @@ impl Rows<'_> {
         [id, tenant]: [&str; 2],
         time_ms: Option<i64>,
         options: &ReadingOptions,
-        Amounts { values, problem }: Amounts,
+        amounts: Amounts,
         more: &[impl Borrow<Value<'v>>],
     ) -> Result<(), ReadError> {
         let revision = match self.revision(options, more.last().map(Borrow::borrow)) {
             Ok(revision) => revision,
             Err(problem) => return self.invalid(line, &problem),
         };
-        if let Some(problem) = problem {
+        let values = amounts.values;
+        if let Some(problem) = amounts.problem {
             return self.invalid(line, &problem);
         }
         let texts = &more[values.len()..];
@@ -71,15 +75,10 @@ impl Rows<'_> {
                 Err(problem) => return self.invalid(line, &problem),
             }
         }
-        if let Some(label) = self.context.label.take()
-            && is_label(label.as_bytes())
-        {
-            self.warn(line, Warning::Label, label.as_bytes())?;
-        }
         for (text, named) in dimensions.iter().zip(&options.dimensions) {
             self.warn_of_dimension(line, &named.column, text)?;
         }
-        self.tell_currency(line)?;
+        self.tell_units(line, tenant, &amounts.currencies)?;
         self.note_valid(line, tenant)?;
         let posted = std::mem::take(&mut self.context.posted);
         let mut reading = Reading {
@@ -90,6 +89,8 @@ impl Rows<'_> {
             columns: options,
             values: &values,
             dimensions: &dimensions,
+            has_exact_names: self.has_exact_names(),
+            says_total: self.context.says_total,
         };
         if options.as_posted {
             reading.columns = &posted.columns;
@@ -116,6 +117,15 @@ impl Rows<'_> {
         })
     }
 
+    /// Notes the `revision` of a row that has its own, as a post does.
+    pub(crate) fn note_revision(&mut self, value: &Value<'_>) {
+        let digits = (value.filled()).filter(|bytes| bytes.iter().all(u8::is_ascii_digit));
+        let number = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
+        let revision = number.filter(|number| *number <= REVISION_MAX);
+        let is_invalid = revision.is_none() && !matches!(value, Value::Null | Value::Missing);
+        (self.context.revision, self.context.has_invalid_revision) = (revision, is_invalid);
+    }
+
     /// `last` is the row's last wanted value.
     fn revision(&self, options: &ReadingOptions, last: Option<&Value<'_>>) -> Result<u64, Problem> {
         if let (Some(column), Some(value)) = (&options.revision_column, last) {
@@ -134,23 +144,18 @@ impl Rows<'_> {
     /// Reports the amounts of a row that `--null` skips. They have no say in their columns.
     pub(super) fn tell_left_out<'v>(
         &mut self,
-        line: u64,
         more: &[impl Borrow<Value<'v>>],
-    ) -> Result<(), ReadError> {
-        let meters = self
-            .options
-            .readings
-            .iter()
-            .flat_map(|options| &options.values);
-        for (at, (NamedColumn { name: meter, .. }, value)) in meters.zip(more).enumerate() {
-            let column = self.survey.amounts[at].clone();
-            let amount = self.amount(line, at, value.borrow());
-            self.survey.amounts[at] = column;
-            if let Ok(Some(value)) = amount {
+    ) -> Result<Vec<Option<Decimal>>, ReadError> {
+        let mut values = Vec::new();
+        for (at, (named, value)) in self.options.value_columns().iter().zip(more).enumerate() {
+            let amount = self.amount(at, value.borrow()).ok().flatten();
+            values.push(amount.map(|(value, _)| value));
+            if let Some((value, _)) = amount {
+                let meter = &named.name;
                 self.tell(Event::LeftOut { meter, value })?;
             }
         }
-        Ok(())
+        Ok(values)
     }
 
     /// Reads the amounts of a row. `more` is as for [`Self::reading`].
@@ -160,72 +165,62 @@ impl Rows<'_> {
         line: u64,
         more: &[impl Borrow<Value<'v>>],
     ) -> Result<Amounts, ReadError> {
-        let (mut values, mut first) = (Vec::with_capacity(self.options.meters()), None);
-        let meters = self
-            .options
-            .readings
-            .iter()
-            .flat_map(|options| &options.values);
-        for (at, (named, value)) in meters.zip(more).enumerate() {
+        let mut amounts = Amounts {
+            values: vec![None; self.options.meters()],
+            ..Amounts::default()
+        };
+        for (at, (named, value)) in self.options.value_columns().iter().zip(more).enumerate() {
             let value = value.borrow();
-            let read = self.amount(line, at, value);
-            values.push(*read.as_ref().unwrap_or(&None));
-            let problem = match read {
-                Ok(_) => None,
+            let problem = match self.amount(at, value) {
+                Ok(None) => None,
+                Ok(Some((amount, currency))) => {
+                    amounts.values[at] = Some(amount);
+                    (amounts.currencies).extend((!currency.is_empty()).then_some((at, currency)));
+                    None
+                }
                 Err(Misread::Cell(why)) => Some(problem("value", &named.column, value, why)),
                 Err(Misread::Contradiction(why)) => {
                     let cell = shown(value.filled().unwrap_or_default());
                     Some(self.contradiction(line, format!("value {cell} {why}"))?)
                 }
             };
-            first = first.or(problem);
-            if let Some(currency) = self.survey.amounts[at].untold_currency.take() {
-                let meter = Some(&*named.name);
-                self.tell(Event::Currency {
-                    line,
-                    meter,
-                    currency,
-                })?;
-            }
-            if let Some(decision) = self.survey.amounts[at].untold() {
+            amounts.is_malformed |= problem.is_some() && value.has_digit();
+            if problem.is_some() {
+                amounts.problem = amounts.problem.or(problem);
+            } else if let Some(decision) = self.survey.amounts[at].untold(value) {
                 self.tell_decision(&decision)?;
             }
         }
-        Ok(Amounts {
-            values,
-            problem: first,
-        })
+        Ok(amounts)
     }
 
-    /// The amount of the meter with index `at`; `None` if it is left out.
+    /// The amount of the meter with index `at`, and its currency or `""`; `None` if it is absent.
     fn amount(
-        &mut self,
-        line: u64,
+        &self,
         at: usize,
         value: &Value<'_>,
-    ) -> Result<Option<Decimal>, Misread> {
+    ) -> Result<Option<(Decimal, &'static str)>, Misread> {
         let (column, refused) = (self.options.keys() + at, |why| Err(Misread::Cell(why)));
         let text = match value {
             _ if self.is_null(column, value) => return Ok(None),
-            Value::Null | Value::Missing if self.context.is_cloud_event => return Ok(None),
-            Value::Null | Value::Missing | Value::Joined(_) => return refused(NO_VALUE),
+            Value::Null | Value::Missing | Value::Joined(_) => return Ok(None),
             Value::Time(_) => return refused("is a date or a time; format the column as numbers"),
             Value::Unusable(why) => return refused(why),
             Value::Number(text) | Value::Rounded(text) => {
-                return amount::stored(text).map(Some).map_err(Misread::Cell);
+                let amount = amount::stored(text).map_err(Misread::Cell)?;
+                return Ok(Some((amount, "")));
             }
             Value::Text(bytes) => match str::from_utf8(bytes) {
                 Ok(text) => text.trim(),
                 Err(_) => return refused("is not text; name the file's encoding with --encoding"),
             },
         };
-        match text {
-            _ if self.nulls[column].contains(&text) => Ok(None),
-            "" => refused(NO_VALUE),
-            _ if amount::is_rounded(text) && !self.options.is_literal(text.as_bytes()) => {
-                refused(ROUNDED)
-            }
-            _ => self.survey.amounts[at].read(line, text).map(Some),
+        if text.is_empty() || self.nulls[column].contains(&text) {
+            Ok(None)
+        } else if amount::is_rounded(text) && !self.options.is_literal(text.as_bytes()) {
+            refused(ROUNDED)
+        } else {
+            self.survey.amounts[at].read(text).map(Some)
         }
     }
 

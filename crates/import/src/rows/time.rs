@@ -78,6 +78,8 @@ impl Rows<'_> {
             return Ok(Problem::Time(quoted, fault));
         };
         let start = times.start_of(text);
+        // A total above the rows has its label here.
+        let is_words = !text.is_empty() && !text.bytes().any(|byte| byte.is_ascii_digit());
         let is_misfit = matches!(fault, TimeFault::Misfit(_) | TimeFault::Early);
         match self
             .survey
@@ -86,7 +88,7 @@ impl Rows<'_> {
             .filter(|_| is_misfit)
         {
             Some(why) => self.contradiction(line, format!("time {quoted} {why}")),
-            None if fault.lacks_flag() && !times.has_any() => Err(ReadError::Line(
+            None if fault.lacks_flag() && !times.has_any() && !is_words => Err(ReadError::Line(
                 line,
                 Problem::Time(quoted, fault).to_string(),
             )),

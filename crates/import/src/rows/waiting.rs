@@ -46,7 +46,6 @@ impl Rows<'_> {
         for at in 0..self.wanted.len() {
             backlog.add(value(at).borrow()).map_err(no_copy)?;
         }
-        self.context.label = None;
         self.tell(Event::Checking).map(|()| true)
     }
 
@@ -55,10 +54,9 @@ impl Rows<'_> {
         let names = 0..self.options.time_index().unwrap_or(self.options.keys());
         let is_null =
             |at: usize| !self.nulls[at].is_empty() && self.is_null(at, value(at).borrow());
-        let is_empty = |at: usize| value(at).borrow().spelt().is_ok_and(|text| text.is_empty());
-        let is_totals =
-            self.context.label.is_some() && self.options.time_index().is_some_and(is_empty);
-        let is_left_out = is_totals || names.into_iter().any(is_null);
+        let is_undated =
+            (self.options.time_index()).is_some_and(|at| !value(at).borrow().has_digit());
+        let is_left_out = is_undated || names.into_iter().any(is_null);
         if let (Some(at), Some(times)) = (self.options.time_index(), &mut self.times)
             && let Some(text) = text_of(value(at).borrow()).filter(|_| !is_left_out)
         {

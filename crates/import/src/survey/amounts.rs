@@ -1,11 +1,12 @@
-//! Finds the decimal separator and the currency of a column of amounts.
+//! Finds the decimal separator of a column of amounts.
 //!
-//! Invariant: a column has one separator and one currency. A cell with another contradicts it.
+//! Invariant: a column has one separator. A cell with another contradicts it.
 
 use headcount_model::Decimal;
 
 use super::{Decision, Doubt, Witness};
-use crate::amount::{self, MISFIT, ONE_CURRENCY};
+use crate::amount::{self, MISFIT};
+use crate::value::Value;
 
 /// Why a cell is no amount of its column.
 pub(crate) enum Misread {
@@ -29,9 +30,6 @@ pub(crate) struct AmountSurvey {
     /// Whether the decision matters, because a cell was doubtful or has a comma.
     is_notable: bool,
     is_told: bool,
-    currency: Option<(&'static str, Witness)>,
-    /// The currency, until it is reported.
-    pub untold_currency: Option<&'static str>,
 }
 
 impl AmountSurvey {
@@ -93,35 +91,20 @@ impl AmountSurvey {
         })
     }
 
-    /// Reads a cell that is not in doubt.
-    pub(crate) fn read(&mut self, line: u64, text: &str) -> Result<Decimal, Misread> {
-        let read = amount::written(text, self.point());
-        let (amount, currency) = read.map_err(|why| match &self.proof {
+    /// Reads a cell that is not in doubt. Also returns its currency, or `""`.
+    pub(crate) fn read(&self, text: &str) -> Result<(Decimal, &'static str), Misread> {
+        amount::written(text, self.point()).map_err(|why| match &self.proof {
             Some(proof) if why == MISFIT => Misread::Contradiction(format!(
                 "has another decimal separator than {proof}; correct one of them, or name the \
                  right one with --decimal"
             )),
             _ => Misread::Cell(why),
-        })?;
-        self.is_notable |= !self.is_told && text.contains(',');
-        match &self.currency {
-            _ if currency.is_empty() => {}
-            None => {
-                self.currency = Some((currency, Witness::new(line, text)));
-                self.untold_currency = Some(currency);
-            }
-            Some((first, _)) if *first == currency => {}
-            Some((_, first)) => {
-                return Err(Misread::Contradiction(format!(
-                    "has another currency than {first}; {ONE_CURRENCY}"
-                )));
-            }
-        }
-        Ok(amount)
+        })
     }
 
-    /// The decision, once, and only if it has changed how a cell is read.
-    pub(crate) fn untold(&mut self) -> Option<Decision> {
+    /// The decision, once, and only if it has changed how `cell` or an earlier one is read.
+    pub(crate) fn untold(&mut self, cell: &Value<'_>) -> Option<Decision> {
+        self.is_notable |= !self.is_told && cell.filled().is_some_and(|text| text.contains(&b','));
         let proof = self.proof.as_ref();
         let witness = proof.filter(|_| self.is_notable && !self.is_told)?.clone();
         self.is_told = true;

@@ -31,8 +31,8 @@ pub(crate) struct Posted {
 pub(crate) struct Context {
     /// The number of the row in its JSON array.
     pub element: Option<u64>,
-    /// A cell such as `Total`, in any column.
-    pub label: Option<String>,
+    /// With `--id-from-row`, whether any of its cells has the word `Total`.
+    pub says_total: bool,
     /// Its cell in a column of currencies that no flag selects.
     pub currency: Vec<u8>,
     /// Whether the row is a CloudEvent that is read as a reading.

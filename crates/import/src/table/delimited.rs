@@ -13,9 +13,9 @@ use super::directives;
 use super::header::{Header, has_columns};
 use super::{Record, is_like_time, without_marks};
 use crate::buffer::{Buffer, line_ends};
-use crate::label::is_label;
 use crate::options::Role;
-use crate::rows::Rows;
+use crate::rows::{Rows, Undated};
+use crate::total::says_total;
 use crate::value::Value;
 use crate::{Format, Problem, ROW_BYTES_MAX, ReadError, Warning};
 
@@ -120,7 +120,10 @@ impl RowFormat {
                 break;
             };
             let is_row = !record.is_blank()
-                && !record.cells().any(is_label)
+                && self
+                    .header
+                    .is_dated(|at, _| Value::Text(record.cell(at).into()))
+                && !record.filled().take(1).any(says_total)
                 && !self.header.is_repeated(&record);
             let has_shifted = (first.len()..record.len()).any(|at| !record.cell(at).is_empty());
             if is_row && record.len() == self.header.width && !has_shifted {
@@ -179,13 +182,20 @@ impl RowFormat {
         }
         let width = *self.header.row_width.get_or_insert(self.header.width);
         if !self.fits(record) {
-            // Totals often lack the empty fields of the other rows.
-            if record.len() < width && rows.times.is_some() {
-                rows.find_label(record.filled().take(1).filter(|cell| is_label(cell)));
-            }
-            return match rows.context.label {
-                Some(_) => rows.row(record.line, |_| Value::Unusable("is missing")),
-                None => rows.invalid(record.line, &Problem::Width(record.len(), width)),
+            let id = self.header.places.cells_of(Role::Id).next();
+            let id = id.map_or(&[][..], |at| record.cell(at));
+            let row = Undated::new(
+                record.line,
+                id,
+                record.filled(),
+                Problem::Width(record.len(), width),
+            );
+            // A file that is cut off lacks its last line end.
+            let is_whole = raw.ends_with(b"\n") || row.says_total || rows.follows_undated(row.line);
+            return if record.len() < width && is_whole && self.header.is_footer(record) {
+                rows.add_undated(row)
+            } else {
+                rows.invalid(row.line, &row.problem)
             };
         }
         rows.trimmed += u64::from(record.trimmed);

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 use headcount_model::BYTE_ORDER_MARK;
 
-use super::{Record, is_like_time, without_marks};
+use super::{Record, exported, is_like_time, without_marks};
 use crate::columns::{ColumnMap, is_among};
 use crate::hint::find_columns;
 use crate::names::parts;
@@ -15,7 +15,8 @@ use crate::names::{Found, is_named};
 use crate::options::Role;
 use crate::quote::{listed, shown};
 use crate::row_id::Cells;
-use crate::rows::{Rows, is_own_export};
+use crate::rows::{NO_EXPORT, Rows};
+use crate::total::{is_like_id, says_total};
 use crate::value::Value;
 use crate::{ReadError, Warning};
 
@@ -59,6 +60,9 @@ pub(crate) fn not_found<'r>(
     records: impl Iterator<Item = &'r Record>,
     rows: &Rows<'_>,
 ) -> ReadError {
+    if rows.options.as_posted() {
+        return ReadError::File(NO_EXPORT.to_owned());
+    }
     let likeliest = records.max_by_key(|record| {
         let wanted = rows
             .wanted
@@ -105,6 +109,8 @@ impl Header {
         above: &[Record],
         rows: &mut Rows<'_>,
     ) -> Result<Self, ReadError> {
+        let names = record.names();
+        rows.note_names(record.line, &names)?;
         let header = Self::named(record, rows)?;
         let cells = &header.places.cells;
         let first = cells.first().copied().unwrap_or_default();
@@ -136,9 +142,7 @@ impl Header {
         if let Some(title) = above.iter().find(is_row).filter(|_| !rows.names_nothing()) {
             rows.warn(title.line, Warning::Title, title.cell(first))?;
         }
-        let names = record.names();
         rows.name_columns(header.places.labels(|at| names[at].clone()));
-        rows.check_names(record.line, &names)?;
         if rows.names_nothing() {
             rows.warn(
                 record.line,
@@ -216,8 +220,10 @@ impl Header {
             (0..record.len())
                 .for_each(|at| cells.add(name(at).as_bytes(), &cell(at, Role::Dimension)));
             rows.hash_row(cells);
-        } else if options.meters() > 0 {
-            rows.find_label(record.cells());
+        } else if options.as_posted()
+            && let Err(problem) = exported::note_row(&cell, rows)
+        {
+            return rows.invalid(line, &problem);
         }
         if let Some(at) = self.currency {
             rows.note_currency(&cell(at, Role::Dimension));
@@ -258,7 +264,10 @@ impl Header {
         if record.is_blank() || self.wanted.is_empty() {
             return Ok(record.is_blank());
         }
-        let kind = if names_all(record, &self.wanted) {
+        let kind = if rows.is_own_export && has_numbers(record) {
+            // Its tenant and id may be called like the columns.
+            return Ok(false);
+        } else if names_all(record, &self.wanted) {
             self.judge(record, rows.has_any)
         } else if self.is_decoration(record) {
             return Ok(true);
@@ -284,10 +293,26 @@ impl Header {
         let is_header = matches!(kind, Kind::SameHeader | Kind::OtherHeader);
         if is_header {
             rows.end_table()?;
+            rows.note_names(record.line, &record.names())?;
             *self = Self::named(record, rows)?;
-            rows.is_own_export = is_own_export(&record.names());
         }
         Ok(is_header)
+    }
+
+    /// Whether a row has a time, or needs none. `cell` is as for [`Self::row`].
+    pub(crate) fn is_dated<'v>(&self, cell: impl Fn(usize, Role) -> Value<'v>) -> bool {
+        (self.places.cells_of(Role::Time)).all(|at| cell(at, Role::Time).has_digit())
+    }
+
+    /// Whether a record with too few fields is a name and at most a value, as in `Row_Count,2`,
+    /// and no part of a row.
+    pub(super) fn is_footer(&self, record: &Record) -> bool {
+        let cells = |role| self.places.cells_of(role).map(|at| record.cell(at));
+        let is_usage = cells(Role::Id).any(is_like_id)
+            || cells(Role::Time).any(is_like_time)
+            || cells(Role::Amount).flatten().any(u8::is_ascii_digit);
+        let is_total = record.filled().next().is_some_and(says_total);
+        record.filled().count() <= 2 && (is_total || !is_usage)
     }
 
     pub(super) fn is_repeated(&self, record: &Record) -> bool {

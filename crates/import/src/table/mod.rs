@@ -6,6 +6,7 @@ mod csv;
 pub(crate) mod delimited;
 pub(crate) mod detect;
 mod directives;
+mod exported;
 pub(crate) mod header;
 
 use headcount_model::BYTE_ORDER_MARK;

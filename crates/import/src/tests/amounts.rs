@@ -92,20 +92,10 @@ fn a_pipe_waits_from_its_first_doubtful_amount() {
 
 #[test]
 fn a_contradiction_refuses_a_file_and_makes_a_row_of_a_pipe_invalid() {
-    for (amounts, why) in [
-        (
-            "1.5 2,5 3",
-            "\"2,5\" has another decimal separator than \"1.5\" on line 2…--decimal",
-        ),
-        (
-            "$1.5 2€ 3",
-            "\"2€\" has another currency than \"$1.5\" on line 2…meter of its own",
-        ),
-        (
-            "$1.5 ¥2 3",
-            "\"¥2\" has another currency than \"$1.5\" on line 2…meter of its own",
-        ),
-    ] {
+    for (amounts, why) in [(
+        "1.5 2,5 3",
+        "\"2,5\" has another decimal separator than \"1.5\" on line 2…--decimal",
+    )] {
         let content = rows(';', amounts);
         check_file(
             &content,
@@ -140,15 +130,14 @@ fn a_currency_may_have_several_names_and_each_column_its_own() {
 }
 
 #[test]
-fn a_column_of_currencies_is_told_beside_money_unless_a_flag_selects_it() {
+fn a_column_of_currencies_is_told_unless_a_flag_selects_it() {
     let table = "id,Currency,amount,n\na,usd,1,1\nb,usd,2,2\nc,nan,3,3\nd,THB,4,4\n";
-    let told = ["2 in $", "a@t 1", "b@t 2", "c@t 3", "5 in THB", "d@t 4"];
-    check(table, "for=t value=amount", &told);
-    for words in [
-        "value=n",
-        "value=amount by=currency",
-        "value=amount id=id,currency",
-    ] {
+    let told = [
+        "2 in $", "a@t 1", "3 in $", "b@t 2", "c@t 3", "5 in THB", "d@t 4",
+    ];
+    check(table, "for=t value=n", &told);
+    check("id,concurrency,n\na,4,1\n", "for=t value=n", &["a@t 1"]);
+    for words in ["value=amount by=currency", "value=amount id=id,currency"] {
         let told = events_of_file(table, &format!("for=t {words}"));
         assert!(!told.concat().contains(" in $"), "{words}: {told:?}");
     }
@@ -159,11 +148,12 @@ fn a_column_of_currencies_is_told_beside_money_unless_a_flag_selects_it() {
 
 #[test]
 fn only_the_billing_currency_of_rows_that_count_is_told() {
-    let table = "id;cost;Currency;BillingCurrency\na;1.250;EUR;USD\nb;;EUR;GBP\nc;2,5;EUR;Euro\n";
+    let table =
+        "id;cost;PricingCurrency;BillingCurrency\na;1.250;EUR;USD\nb;;EUR;GBP\nc;2,5;EUR;Euro\n";
     let told = events_of_file(table, "for=t value=cost null=");
     let currencies = Vec::from_iter(told.iter().filter(|event| event.contains(" in ")));
     assert_eq!(currencies, ["2 in $", "4 in EURO"]);
-    let told = events_of_file(table, "for=t value=cost null= by=Currency");
+    let told = events_of_file(table, "for=t value=cost null= by=PricingCurrency");
     assert!(!told.concat().contains(" in "), "{told:?}");
 }
 

@@ -46,7 +46,7 @@ fn every_kind_of_value_and_context_comes_back_from_the_disk() {
         _ => Context {
             currency: b"EUR".to_vec(),
             element: Some(line),
-            label: Some("Total \"é\"".into()),
+            says_total: true,
             is_cloud_event: true,
             revision: Some(u64::MAX - line),
             has_invalid_revision: true,

@@ -145,12 +145,11 @@ fn events_of(input: Input<'_>, part: Option<&Part>, words: &str) -> Vec<String> 
             } => Some(format!("{line}? {kind:?} in {column}")),
             Event::Decided { line, flag, .. } => Some(format!("{line}= {flag}")),
             Event::Waiting { line, .. } if words.contains("waits") => Some(format!("{line} waits")),
-            Event::Currency {
-                line,
-                meter: None,
-                currency,
-            } => Some(format!("{line} in {currency}")),
-            Event::Waiting { .. } | Event::Currency { .. } => None,
+            Event::Unit { line, unit } if unit.meter.is_empty() => {
+                Some(format!("{line} in {}", unit.name))
+            }
+            Event::NoField { name, .. } => Some(format!("no {name}")),
+            Event::Waiting { .. } | Event::Unit { .. } => None,
             Event::Member(name) => Some(format!("> {name}")),
             Event::Detected(detected) if words.contains("detected") => Some(detected.to_string()),
             Event::Detected(_) | Event::Shown(_) | Event::Checking | Event::End { .. } => None,

@@ -133,11 +133,7 @@ fn a_null_leaves_out_its_value_alone() {
     );
     let told = ["a@t 1 _ [x]", "b@t _ 2 []", "null"];
     check(rows, &format!("{words} null= null=NA"), &told);
-    let told = [
-        "2: value of \"m\" is empty…",
-        "3: value \"NA\" of \"n\" is no…",
-        "4: …",
-    ];
+    let told = ["a@t 1 _ [x]", "3: value \"NA\" of \"n\" is no…", "4: …"];
     check(rows, words, &told);
     let long = format!("id,n,m,k\na,1,2,{}\n", "x".repeat(513));
     check(long, words, &["2: dimension …and no character U+0000"]);
@@ -179,30 +175,20 @@ fn a_revision_is_a_whole_number_or_a_time_in_microseconds() {
 }
 
 #[test]
-fn a_labelled_row_that_is_no_sum_counts_with_a_warning() {
-    for (label, is_warned) in [
-        ("Total", true),
-        ("large Total", true),
-        ("Subtotal large", true),
-        ("Total for acme:", true),
-        ("Summe", true),
-        ("TOTAL (EUR)", true),
-        ("InvoiceTotal", true),
-        ("Total Recall", false),
-        ("Lump sum", false),
-    ] {
-        for words in ["row", "by=k", ""] {
-            let rows = format!("id,k,n\na,{label},1\n");
-            let told = events(rows.as_bytes(), &format!("for=t value=n {words}")).join(" ");
-            assert_eq!(told.contains("2? Label"), is_warned, "{label}: {told}");
-        }
+fn a_bare_word_in_json_is_named_with_its_field() {
+    for word in ["NaN", "-Infinity", "None"] {
+        let told = events(
+            format!(r#"{{"id":"a:b", "cost": {word}}}"#).as_bytes(),
+            "for=t",
+        );
+        assert!(told[0].contains(r#" for the field "cost" in "#), "{told:?}");
     }
 }
 
 #[test]
 #[cfg_attr(not(feature = "xlsx"), ignore = "needs the feature xlsx")]
 fn a_sheet_has_currencies_in_its_formats_and_formulas_have_fifteen_digits() {
-    let refusal = "! line 3: the currency is …into a meter of its own";
+    let refusal = "! line 3: the tenant has the currency …into a meter of its own";
     let told = ["a@t 5", "b@t 5", "c@t 5", refusal];
     check(MONEY, "for=t value=named", &told);
     check(MONEY, "for=t value=quoted", &told);
@@ -221,17 +207,16 @@ fn json_has_numbers_to_which_the_flag_does_not_apply() {
     let words = "for=t value=n value=m by=k decimal=, null=";
     check(rows, words, &["a@t 1.137 1137 [true]", "b@t 2 _ []"]);
     let row = r#"{"id":"a","n":1}"#;
-    check(row, "for=t value=n by=k", &["a@t 1 []", "1? NoField"]);
+    check(row, "for=t value=n by=k", &["a@t 1 []", "no k"]);
     check(
         row,
         "for=t value=m",
-        &["1: the row has no field m;…'m=COLUMN' --tenant t --dry-run"],
+        &[
+            "1: the row has no field m;…'m=COLUMN' --tenant t --dry-run",
+            "no m",
+        ],
     );
-    check(
-        row,
-        "for=t value=m null=",
-        &["null", "! line 1: the row has no field m;…"],
-    );
+    check(row, "for=t value=m null=", &["null", "no m"]);
 }
 
 #[test]
@@ -413,7 +398,8 @@ fn a_row_in_the_form_of_a_post_is_read_whole_or_not_at_all() {
     }
     let undated = r#"{"tenant":"t","id":1,"values":{"a":1}}"#;
     check(undated, WORDS, &["1: the reading has no time…"]);
-    check(undated, "", &["1? UnusedValues", "1@t"]);
+    check(undated, "", &["1: the reading has no time…"]);
+    check(undated, "id=id", &["1@t"]);
     check("id,tenant\n1,t\n", WORDS, &["! --readings takes JSON…"]);
 }
 

@@ -100,7 +100,7 @@ fn a_first_time_that_lacks_a_zone_ends_the_file_and_one_without_a_form_is_one_in
     check_times(
         &["soon", "1746100800"],
         "",
-        &["2: time \"soon\" is neither…", NOON],
+        &[NOON, "2: time \"soon\" is neither…"],
     );
     let either = "! line 2: …--time-format '%d %m %Y' or --time-format '%m %d %Y'";
     check_times(&["03 04 2025"], "tz=UTC", &[either]);

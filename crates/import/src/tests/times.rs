@@ -60,7 +60,7 @@ fn a_time_that_is_skipped_or_repeated_has_the_offset_from_before_and_a_warning()
 fn a_missing_zone_ends_the_file_unless_earlier_rows_needed_none() {
     let ended = "! line 3: time \"2025-05-01\" has no offset; name its zone with --tz…";
     let times = ["", "2025-05-01", "2025-05-02"];
-    check_times(&times, "", &["2: time is empty", ended]);
+    check_times(&times, "", &[ended]);
     let times = ["1746100800", "2025-05-01 12:00", "1746100800"];
     check_times(&times, "", &[NOON, "3: time …Europe/Berlin", NOON]);
 }

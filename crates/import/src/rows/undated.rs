@@ -1,0 +1,187 @@
+//! Decides about the rows that lack a time: totals, footers, and rows that have lost theirs. Among
+//! items, an empty id or tenant plays the part of the time.
+//!
+//! Invariant: a row with a time is never left out. A row without one is left out only if it has no
+//! amount, or the sum of the dated rows. Any other is invalid.
+
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+
+use headcount_model::Decimal;
+
+use super::Rows;
+use crate::quote::shown;
+use crate::total::{is_near, says_total};
+use crate::value::Value;
+use crate::{Event, Format, Problem, ReadError, Warning};
+
+/// The most rows that wait for the end of their table. Earlier ones are judged by the rows so far.
+const WAITING_ROWS_MAX: usize = 100;
+/// The most rows of a file that are named when they are left out.
+const NAMED_ROWS_MAX: u8 = 10;
+
+/// A row without a time.
+pub(crate) struct Undated {
+    pub line: u64,
+    /// Its first cell that is not empty.
+    pub text: String,
+    pub says_total: bool,
+    /// Whether its id is one word, such as `Summe` or `alice`.
+    pub has_word_as_id: bool,
+    /// One for each meter. There are none if the row is short, or the file has no amounts.
+    pub amounts: Vec<Option<Decimal>>,
+    /// Why the row is invalid, unless it is left out.
+    pub problem: Problem,
+}
+
+/// What is known about the current table.
+#[derive(Default)]
+pub(super) struct Table {
+    /// From the first dated row to the latest.
+    dated_lines: Option<RangeInclusive<u64>>,
+    /// Whether a dated row has an id without a digit, so that a word may be an id too.
+    has_words_as_ids: bool,
+    /// Of the dated rows, for each meter.
+    sums: Vec<Decimal>,
+    /// Each with its number in a JSON array.
+    waiting: VecDeque<(Undated, Option<u64>)>,
+}
+
+impl Undated {
+    pub(crate) fn new<'c>(
+        line: u64,
+        id: &[u8],
+        mut cells: impl Iterator<Item = &'c [u8]> + Clone,
+        problem: Problem,
+    ) -> Self {
+        Self {
+            line,
+            says_total: cells.clone().any(says_total),
+            has_word_as_id: !id.is_empty() && !id.contains(&b' '),
+            text: shown(cells.next().unwrap_or_default()),
+            amounts: Vec::new(),
+            problem,
+        }
+    }
+
+    /// Whether only its place shows that the row is no usage. A footer is outside the dated rows.
+    fn needs_edge(&self) -> bool {
+        self.amounts.is_empty() && !self.says_total
+    }
+
+    fn has_amount(&self) -> bool {
+        let mut amounts = self.amounts.iter().flatten();
+        amounts.any(|amount| *amount != Decimal::ZERO)
+    }
+}
+
+impl Table {
+    fn surrounds(&self, row: &Undated) -> bool {
+        (self.dated_lines.as_ref()).is_some_and(|lines| lines.contains(&row.line))
+    }
+
+    fn leaves_out(&self, row: &Undated, may_have_footers: bool) -> bool {
+        let mut matches = (row.amounts.iter().zip(&self.sums))
+            .filter_map(|(amount, sum)| Some((amount.filter(|it| *it != Decimal::ZERO)?, *sum)))
+            .map(|(amount, sum)| is_near(amount, sum));
+        match (self.dated_lines.is_some(), row.says_total) {
+            (_, true) if !row.has_amount() => true,
+            // Every row lacks its time, as when a flag names the wrong column.
+            (false, _) => false,
+            // The other columns may have averages.
+            (true, true) => matches.any(|is_sum| is_sum),
+            (true, false) if row.needs_edge() => {
+                let is_like_rows = row.has_word_as_id && self.has_words_as_ids;
+                may_have_footers && !self.surrounds(row) && !is_like_rows
+            }
+            (true, false) => matches.all(|is_sum| is_sum),
+        }
+    }
+}
+
+impl Rows<'_> {
+    /// Adds a row with a time to the sums.
+    #[inline]
+    pub(super) fn add_dated(
+        &mut self,
+        line: u64,
+        id: &Value<'_>,
+        amounts: &[Option<Decimal>],
+    ) -> Result<(), ReadError> {
+        let table = &mut self.table;
+        let first = (table.dated_lines.as_ref()).map_or(line, |lines| *lines.start());
+        table.dated_lines = Some(first..=line);
+        table.has_words_as_ids |= !id.has_digit();
+        table.sums.resize(amounts.len(), Decimal::ZERO);
+        for (sum, amount) in table.sums.iter_mut().zip(amounts) {
+            *sum = *sum + amount.unwrap_or_default();
+        }
+        // A pipe may never end, so a row that turns out to be no footer is refused at once.
+        let is_due = |table: &Table, row: &Undated| row.needs_edge() && table.surrounds(row);
+        while let Some(at) = (self.table.waiting.iter()).position(|it| is_due(&self.table, &it.0)) {
+            self.judge_undated(at)?;
+        }
+        Ok(())
+    }
+
+    /// Keeps a row without a time until the sums of its table are known.
+    pub(crate) fn add_undated(&mut self, row: Undated) -> Result<(), ReadError> {
+        self.has_any = true;
+        self.table.waiting.push_back((row, self.context.element));
+        if self.table.waiting.len() > WAITING_ROWS_MAX {
+            self.judge_undated(0)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the row before `line` has no time either.
+    pub(crate) fn follows_undated(&self, line: u64) -> bool {
+        (self.table.waiting.back()).is_some_and(|(row, _)| row.line + 1 == line)
+    }
+
+    fn judge_undated(&mut self, at: usize) -> Result<(), ReadError> {
+        let Some((row, element)) = self.table.waiting.remove(at) else {
+            return Ok(());
+        };
+        let line = row.line;
+        if !self.table.leaves_out(&row, self.is_text_table()) {
+            let problem = &if row.has_amount() {
+                Problem::NoTotal(Box::new(row.problem), row.text)
+            } else {
+                row.problem
+            };
+            return self.tell(Event::Invalid {
+                line,
+                element,
+                problem,
+            });
+        }
+        if self.undated_named < NAMED_ROWS_MAX {
+            self.undated_named += 1;
+            self.tell(Event::Warning {
+                line,
+                kind: Warning::Totals,
+                example: &row.text,
+            })?;
+        }
+        self.tell(Event::Null)
+    }
+
+    /// Whether the file is CSV or a sheet, which people edit and exports decorate.
+    pub(super) fn is_text_table(&self) -> bool {
+        let formats = [Format::Csv, Format::Xlsx].map(Format::name);
+        formats.contains(&self.detected.format)
+    }
+
+    /// Ends a table, and judges its rows without a time.
+    pub(crate) fn end_table(&mut self) -> Result<(), ReadError> {
+        if self.backlog.is_some() {
+            return Ok(());
+        }
+        while !self.table.waiting.is_empty() {
+            self.judge_undated(0)?;
+        }
+        self.table = Table::default();
+        Ok(())
+    }
+}
