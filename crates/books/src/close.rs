@@ -106,18 +106,29 @@ pub async fn close(
         blocking(move || closing.verify(is_final).map(|()| closing))
     });
     let mut closings: Vec<_> = verified.buffered(PARALLEL_MAX).try_collect().await?;
-    match planned {
-        Plan::New(manifest) => close_new(options, service, closings, *manifest, &on_event).await,
+    let previous = match planned {
+        Plan::New(_) => last,
+        Plan::Repeat(number) => closings[..number].last().map(|it| it.manifest.clone()),
+    };
+    let mut closing = match planned {
+        Plan::New(manifest) => close_new(options, service, closings, *manifest, &on_event).await?,
         Plan::Repeat(number) => {
-            let closing = closings.swap_remove(number);
             if options.recheck || options.refund_missing {
                 let why = "this period is closed already, so --recheck and --refund-missing change \
                            nothing";
                 on_event(Event::Warning(why));
             }
-            Ok(closing)
+            closings.swap_remove(number)
         }
+    };
+    if let Some(previous) = previous {
+        let charges = closing.manifest.period.meters.iter();
+        closing.added = charges
+            .filter(|it| !previous.period.bills(it))
+            .cloned()
+            .collect();
     }
+    Ok(closing)
 }
 
 /// Reads the service's digests and meters, and refuses to miss usage or to bill it twice.
@@ -129,7 +140,7 @@ async fn survey(
     horizon: Option<Timestamp>,
     on_event: &OnEvent,
 ) -> Result<(Survey, Names), Error> {
-    let overlaps = neighbours::check(&options.folder, &new.tenants, periods.open())?;
+    let overlaps = neighbours::check(&options.folder, new, periods.open())?;
     on_event(Event::Stage("comparing digests"));
     let survey = Survey::read(service, &new.tenants, periods).await?;
     // The survey has shown that the key may read at all.
@@ -143,10 +154,13 @@ async fn survey(
     }
     let since = horizon.unwrap_or(Timestamp::UNIX_EPOCH);
     let mut names = Names::read(service, &new.tenants, since).await?;
-    unbilled::divide_if_crowded(service, new, periods, &mut names).await?;
-    meter_checks::confirm_billed(service, periods, &mut names).await?;
-    let doubts = meter_checks::check_names(service, &new.tenants, periods, &names).await?;
+    unbilled::divide_if_crowded(service, new, &mut names).await?;
+    for meter in periods.meters() {
+        names.confirm(service, meter).await?;
+    }
+    let doubts = meter_checks::check_meters(service, new, periods, &names).await?;
     unbilled::check(service, new, periods, &names).await?;
+    meter_checks::check_dimensions(service, new, &names).await?;
     for warning in doubts.iter().chain(&overlaps) {
         on_event(Event::Warning(warning));
     }
@@ -251,6 +265,7 @@ async fn close_new(
     on_event: &OnEvent,
 ) -> Result<Closing, Error> {
     manifest.previous = closings.last().map(|closing| closing.hash.clone());
+    manifest.service = service.retried(|| service.api.service_id()).await?;
     let (closings, mut horizon) = (Arc::from(closings), reads::horizon(service).await?);
     let mut restarts = 0;
     loop {
@@ -298,7 +313,15 @@ async fn close_once(
     let balances = accounts::balances(&closed, &indexes, &periods, |record| {
         omissions.add_record(record);
     })?;
-    let vanished = vanished(&names, &periods, &balances);
+    let mut vanished = vanished(&names, &periods, &balances);
+    // The service of the previous closing is no wrong `--url`, so that usage was voided.
+    if manifest.service.is_some()
+        && closed
+            .last()
+            .is_some_and(|last| last.service == manifest.service)
+    {
+        vanished.clear();
+    }
     let tasks = survey.tasks(balances, &periods.open, options.recheck);
     let indexes = if tasks.is_empty() { &[] } else { &indexes[..] };
     let accounts = Accounts::sort(indexes, |tenant| tasks.contains_key(tenant), &scratch)?;

@@ -46,6 +46,8 @@ pub struct Closing {
     pub dir: PathBuf,
     /// The content of `closing.json`.
     pub manifest: Manifest,
+    /// In the result of [`crate::close`]: the charges that the previous closing did not have.
+    pub added: Vec<String>,
     /// The SHA-256 of `closing.json`.
     pub(crate) hash: String,
     /// Removes a dry run's directory on drop.
@@ -117,6 +119,7 @@ impl Closing {
             );
         }
         Ok(Self {
+            added: Vec::new(),
             hash: sha256(&bytes),
             dir,
             manifest,
@@ -297,6 +300,7 @@ impl Unfinished {
         Ok(Closing {
             dir,
             manifest,
+            added: Vec::new(),
             hash: sha256(&bytes),
             _temporary,
         })

@@ -16,7 +16,7 @@ use jiff::Timestamp;
 
 use crate::error::Error;
 use crate::format::manifest::Tenants;
-use crate::reads::{self, PARALLEL_MAX};
+use crate::reads::{self, END_OF_TIME, PARALLEL_MAX};
 
 /// The most lists that a division reads. Isolating one tenant among 10,000 takes about 50.
 const DIVISION_LISTS_MAX: usize = 1_000;
@@ -193,18 +193,19 @@ pub async fn confirm_names(
     (meter, dimensions): (&str, &[&str]),
     since: Timestamp,
 ) -> Result<(), Error> {
-    let mut missing = dimensions.to_vec();
+    let (mut missing, since) = (dimensions.to_vec(), since.to_string());
+    let span = [&*since, END_OF_TIME];
     missing.retain(|name| !lists.iter().any(|list| list.has_dimension(meter, name)));
     for list in lists.iter_mut().filter(|list| list.is_truncated) {
         let tenants = &list.tenants;
         if !list.meters.contains_key(meter)
-            && !reads::has(service, tenants, meter, None, since).await?
+            && !reads::has(service, tenants, meter, None, span).await?
         {
             continue;
         }
         let known = list.meters.entry(meter.to_owned()).or_default();
         for name in &missing {
-            if reads::has(service, tenants, meter, Some(name), since).await? {
+            if reads::has(service, tenants, meter, Some(name), span).await? {
                 known.insert((*name).to_owned());
             }
         }
@@ -253,9 +254,8 @@ impl Names {
         &mut self,
         service: &ServiceClient,
         meter: &str,
-        dimensions: &[&str],
     ) -> Result<(), Error> {
-        confirm_names(service, &mut self.lists, (meter, dimensions), self.since).await
+        confirm_names(service, &mut self.lists, (meter, &[]), self.since).await
     }
 
     /// The meters, once for each list that has them.

@@ -27,7 +27,7 @@ const PAGE_TENANTS_MAX: usize = 1_000;
 /// The greatest `limit` of a meter. Each page of groups scans the whole period.
 const PAGE_ROWS_MAX: usize = 10_000;
 /// The default end of a period would miss readings dated ahead.
-const END_OF_TIME: &str = "9999-01-01T00:00:00Z";
+pub(crate) const END_OF_TIME: &str = "9999-01-01T00:00:00Z";
 /// Follows a folder's prefix in the name of a tenant that no key is meant for.
 const IMPROBABLE_NAME: &str = "¤headcount-close";
 
@@ -174,19 +174,18 @@ pub(crate) async fn tenant_names(
     Ok(Vec::from_iter(names))
 }
 
-/// Whether any reading from `since` on has the meter, and the dimension if there is one.
+/// Whether any reading in `span` has the meter, and the dimension if there is one.
 pub(crate) async fn has(
     service: &ServiceClient,
     tenants: &Tenants,
     meter: &str,
     dimension: Option<&str>,
-    since: Timestamp,
+    span: [&str; 2],
 ) -> Result<bool, Error> {
-    let (since, measure) = (since.to_string(), Aggregate::Count);
     let question = Question {
         meter,
-        measure,
-        span: [&since, END_OF_TIME],
+        measure: Aggregate::Count,
+        span,
     };
     let mut pages = question.pages(service, tenants, dimension);
     while let Some(page) = pages.next().await? {

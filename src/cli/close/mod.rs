@@ -70,6 +70,7 @@ pub(crate) async fn close(args: &CloseArgs) -> Result<bool, CloseError> {
         warn("dry run: nothing was closed", json);
     }
     Ok(if json {
+        report::added(&closing).inspect(|text| warn(text, json));
         report::print_ndjson(&closing)?
     } else {
         report::print_tables(&closing, args.dry_run)?

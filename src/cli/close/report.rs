@@ -41,6 +41,16 @@ pub(super) fn warnings(manifest: &Manifest) -> Vec<String> {
     [busy, missing].into_iter().flatten().collect()
 }
 
+/// Says from when the closing's new meters are billed, if it has any.
+pub(super) fn added(closing: &Closing) -> Option<String> {
+    let from = &closing.manifest.period.from;
+    let (from, meters) = (
+        date(from).unwrap_or(from),
+        first_names(closing.added.iter()),
+    );
+    (!closing.added.is_empty()).then(|| format!("Billed from {from} on, and not before: {meters}"))
+}
+
 /// Prints lines until one can't be read or written. Returns whether all were written.
 fn print_lines(lines: impl Iterator<Item = Result<String, Error>>) -> Result<bool, Error> {
     let mut text = String::new();
@@ -175,6 +185,7 @@ pub(super) fn print_tables(closing: &Closing, is_dry_run: bool) -> Result<bool, 
     Ok((is_dry_run || print(&place))
         && print_table(closing, &heading, false)?
         && print_table(closing, "Adjustments", true)?
+        && print(&added(closing).map_or_else(String::new, |text| text + "\n"))
         && print(&erased.unwrap_or_default())
         && print(&footer.unwrap_or_default()))
 }

@@ -1,20 +1,22 @@
-//! Compares what a closing bills with the meters that its tenants have.
+//! Refuses the names of meters and dimensions under which a closing would bill nothing.
 //!
-//! Invariant: a mistyped name would bill nothing, so it is refused, however many names the tenants
-//! have. One tenant may lack a name for good reasons, so its folder is refused only for a near
-//! miss.
+//! Invariant: a name that any tenant uses is no typo. A mistyped meter leaves the right one
+//! unbilled, which `unbilled` finds, so meters are checked here only if that check is off.
 
-use headcount_model::{Aggregate, CARRY_DIMENSION, Decimal, is_mark};
+use std::collections::BTreeSet;
+
+use headcount_client::ClientError;
+use headcount_model::{CARRY_DIMENSION, is_mark, shell_flag};
 use headcount_service_client::ServiceClient;
 
+use super::unbilled::users;
 use crate::error::Error;
-use crate::format::charge::{Charge, Measure};
-use crate::format::manifest::{Period, Tenants};
+use crate::format::charge::Measure;
+use crate::format::manifest::{Manifest, Tenants};
 use crate::names::Names;
-use crate::reads::{self, Question};
+use crate::reads::{self, END_OF_TIME};
 use crate::schedule::periods::Periods;
 
-const METER_FLAG: &str = "--meter";
 /// A near miss has at most this many edits, and at most one for every three characters.
 const TYPOS_MAX: usize = 2;
 
@@ -22,205 +24,137 @@ fn distance(name: &str, other: &str) -> usize {
     strsim::osa_distance(&name.to_lowercase(), &other.to_lowercase())
 }
 
-fn is_near_miss(name: &str, other: &str) -> bool {
-    distance(name, other) <= TYPOS_MAX.min(name.chars().count() / 3)
+fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n String>) -> Option<&'n String> {
+    known.min_by_key(|other| distance(name, other))
 }
 
-/// A meter or dimension that a flag names.
-struct Named<'a> {
-    flag: &'static str,
-    name: &'a str,
-    /// The meters of which one should have the dimension. Empty if the name is a meter's.
-    within: Vec<&'a str>,
-    /// Whether the previous period had the name too, so that its readings may just have expired.
-    is_inherited: bool,
-}
-
-impl Named<'_> {
-    /// The names that the tenants have in this place.
-    fn known<'n>(&'n self, names: &'n Names) -> Vec<&'n String> {
-        if self.within.is_empty() {
-            return names.meters().collect();
-        }
-        let meters = self.within.iter();
-        meters.flat_map(|meter| names.dimensions(meter)).collect()
-    }
-
-    fn is_known(&self, names: &Names) -> bool {
-        self.known(names).iter().any(|known| *known == self.name)
-    }
-
-    /// Describes the name, and suggests the nearest that the tenants have.
-    fn describe(&self, names: &Names) -> String {
-        let (name, known) = (self.name, self.known(names).into_iter());
-        let nearest = known.min_by_key(|other| distance(name, other));
-        let hint = nearest.map_or_else(String::new, |other| format!(" (the nearest is {other:?})"));
-        match self.within[..] {
-            [] => format!("meter {name:?}{hint}"),
-            [meter] => format!("dimension {name:?} in the meter {meter:?}{hint}"),
-            _ => format!("dimension {name:?} in any billed sum{hint}"),
-        }
-    }
-}
-
-/// Whether the meter has any dimension that the sender chose.
-fn has_dimensions(names: &Names, meter: &str) -> bool {
-    let mut dimensions = names.dimensions(meter);
-    dimensions.any(|name| !is_mark(name) && name != CARRY_DIMENSION)
-}
-
-/// Looks up the billed meters, and the dimensions that flags name, where a list may lack them.
-pub(crate) async fn confirm_billed(
+/// Like [`reads::has`], for all tenants that the key may read.
+async fn anyone_has(
     service: &ServiceClient,
-    periods: &Periods,
-    names: &mut Names,
-) -> Result<(), Error> {
-    let period = &periods[periods.newest()];
-    for meter in periods.meters() {
-        let mut dimensions = Vec::new();
-        for charge in period.charges().filter(|charge| charge.meter == meter) {
-            match charge.measure {
-                Measure::Sum => dimensions.extend(period.by.iter().map(String::as_str)),
-                Measure::Distinct(name) if periods.last_billed(charge.text).is_none() => {
-                    dimensions.push(name);
-                }
-                Measure::Distinct(_) | Measure::Max | Measure::Latest => {}
-            }
-        }
-        names.confirm(service, meter, &dimensions).await?;
-    }
-    Ok(())
-}
-
-/// Reads the names of all tenants that the key may read.
-async fn read_all(service: &ServiceClient, periods: &Periods, own: &Names) -> Result<Names, Error> {
-    let all = Tenants::Prefix(String::new());
-    let mut names = Names::read(service, &all, own.since).await?;
-    if names.is_truncated() {
-        names.divide(service, |_| 0).await?;
-        confirm_billed(service, periods, &mut names).await?;
-    }
-    Ok(names)
-}
-
-/// The names in the newly added charges and in `--by`.
-fn named<'a>(periods: &'a Periods, names: &Names) -> Vec<Named<'a>> {
-    let (period, mut all) = (&periods[periods.newest()], Vec::new());
-    let is_added = |charge: &Charge<'_>| periods.last_billed(charge.text).is_none();
-    for Charge { meter, measure, .. } in period.charges().filter(is_added) {
-        let (name, within) = match measure {
-            Measure::Distinct(name) if names.has_meter(meter) => (name, vec![meter]),
-            _ => (meter, Vec::new()),
-        };
-        all.push(Named {
-            flag: METER_FLAG,
-            name,
-            within,
-            is_inherited: false,
-        });
-    }
-    let sums = (period.charges()).filter(|charge| charge.measure == Measure::Sum);
-    let sums = Vec::from_iter(sums.map(|charge| charge.meter));
-    // Without any dimension, no spelling could group the sums.
-    if (sums.iter()).any(|meter| has_dimensions(names, meter) || names.may_lack_dimensions(meter)) {
-        let previous = periods.newest().checked_sub(1).map(|last| &periods[last]);
-        all.extend(period.by.iter().map(|name| Named {
-            flag: "--by",
-            name,
-            within: sums.clone(),
-            is_inherited: previous.is_some_and(|last| last.by.contains(name)),
-        }));
-    }
-    all
-}
-
-/// Whether the meter has readings in the period, and all are 0.
-async fn has_only_zeros(
-    service: &ServiceClient,
-    tenants: &Tenants,
-    period: &Period,
-    meter: &str,
+    (meter, dimension): (&str, Option<&str>),
+    span: [&str; 2],
 ) -> Result<bool, Error> {
-    for measure in [Aggregate::Max, Aggregate::Sum] {
-        let question = Question {
-            meter,
-            measure,
-            span: [&period.from, &period.to],
-        };
-        let (mut has_total, mut has_usage) = (false, false);
-        let add = |_, total: Decimal| {
-            has_total = true;
-            has_usage |= total != Decimal::ZERO;
-        };
-        reads::totals(service, tenants, question, add).await?;
-        if has_usage || !has_total {
-            return Ok(false);
-        }
+    let all = Tenants::Prefix(String::new());
+    match reads::has(service, &all, meter, dimension, span).await {
+        Err(Error::Service(ClientError::Refused { status: 403, .. })) => Ok(false),
+        read => read,
     }
-    Ok(true)
 }
 
-/// Judges a name that `all` lacks: the names of the folder's tenants, `own`, and of any others that
-/// were consulted. Returns a warning if the name may be right.
-fn judge(
-    named: &Named<'_>,
-    (tenants, period): (&Tenants, &Period),
-    own: &Names,
-    all: &Names,
-) -> Result<Option<String>, Error> {
-    let (flag, what) = (named.flag, named.describe(all));
-    let is_near = |other: &&String| is_near_miss(named.name, other);
-    let has_near = named.known(all).iter().any(is_near);
-    let (is_typo, is_doubtful) = match tenants {
-        Tenants::Prefix(_) => (has_near || !named.is_inherited, true),
-        // A plan may have a meter that nobody has used yet. That omits nothing by itself.
-        Tenants::Tenant(_) if named.within.is_empty() => {
-            let (billed, mut unbilled) = (period.meter_names(), named.known(own));
-            unbilled.retain(|meter| !billed.contains(meter.as_str()));
-            (
-                unbilled.iter().any(is_near),
-                has_near || !unbilled.is_empty(),
-            )
-        }
-        Tenants::Tenant(_) => (has_near, true),
-    };
-    if is_typo {
-        return Err(Error::Flags(format!(
-            "no tenant has the {what}, so nothing was closed; check {flag} and --url, or give the \
-             name once a reading has it"
-        )));
-    }
-    Ok(is_doubtful.then(|| format!("no tenant has the {what}; check {flag}")))
-}
-
-/// Looks for mistyped names in the newly added charges and in `--by`. Returns the warnings.
-pub(crate) async fn check_names(
+/// Looks for mistyped names among the newly billed meters. Returns the warnings.
+pub(crate) async fn check_meters(
     service: &ServiceClient,
-    tenants: &Tenants,
+    new: &Manifest,
     periods: &Periods,
     names: &Names,
 ) -> Result<Vec<String>, Error> {
-    let (period, mut suspects) = (&periods[periods.newest()], Vec::new());
-    for named in named(periods, names) {
-        if named.is_known(names) {
+    let is_first = periods.newest() == 0;
+    if is_first && matches!(new.tenants, Tenants::Prefix(_)) && names.meters().next().is_none() {
+        return Err(Error::Flags(format!(
+            "no tenant has any meter, so nothing was closed; check --url and the folder's tenants \
+             ({}), or close the period once a reading has arrived",
+            new.tenants
+        )));
+    }
+    let billed = new.period.meter_names();
+    let is_free =
+        |meter: &&String| !billed.contains(&***meter) && !new.ignored_meters.contains(meter);
+    let free = BTreeSet::from_iter(names.meters().filter(is_free));
+    let bills_nothing = !billed.iter().any(|meter| names.has_meter(meter));
+    let (since, mut warnings) = (names.since.to_string(), Vec::new());
+    for &meter in billed.iter().filter(|_| new.ignores_other_meters) {
+        let is_unknown = periods.is_new(meter) && !names.has_meter(meter);
+        let Some(other) = nearest(meter, free.iter().copied()).filter(|_| is_unknown) else {
+            continue;
+        };
+        if anyone_has(service, (meter, None), [&since, END_OF_TIME]).await? {
             continue;
         }
-        // Cancelled reservations have no dimensions, so they cannot reveal a typo.
-        let is_all_cancelled = match named.within[..] {
-            [meter] if !has_dimensions(names, meter) => {
-                has_only_zeros(service, tenants, period, meter).await?
-            }
-            _ => false,
+        let what = format!("no tenant has the meter {meter:?} (the nearest is {other:?})");
+        if bills_nothing || distance(meter, other) <= TYPOS_MAX.min(meter.chars().count() / 3) {
+            return Err(Error::Flags(format!(
+                "{what}, so nothing was closed; correct --meter, or confirm it with {}",
+                shell_flag("--ignore-meter", other)
+            )));
+        }
+        warnings.push(format!("{what}; check --meter"));
+    }
+    Ok(warnings)
+}
+
+/// Whether the folder's tenants have used one of `meters` in the new period, while no tenant's
+/// reading of them has the `dimension`.
+async fn is_lacking(
+    service: &ServiceClient,
+    new: &Manifest,
+    meters: &[&str],
+    dimension: &str,
+) -> Result<bool, Error> {
+    let (span, mut has_usage) = ([&*new.period.from, &new.period.to], false);
+    for meter in meters {
+        if reads::has(service, &new.tenants, meter, Some(dimension), span).await? {
+            return Ok(false);
+        }
+    }
+    for meter in meters {
+        has_usage = has_usage
+            || !users(service, &new.tenants, meter, span, 1)
+                .await?
+                .is_empty();
+    }
+    for meter in meters.iter().filter(|_| has_usage) {
+        if anyone_has(service, (meter, Some(dimension)), span).await? {
+            return Ok(false);
+        }
+    }
+    Ok(has_usage)
+}
+
+/// Refuses a dimension of a `distinct` charge or of `--by` that the new period's readings lack. A
+/// sender may rename a dimension at any time, so every closing checks all of them.
+pub(crate) async fn check_dimensions(
+    service: &ServiceClient,
+    new: &Manifest,
+    names: &Names,
+) -> Result<(), Error> {
+    let (mut sums, mut wanted) = (Vec::new(), Vec::new());
+    for charge in new.period.charges() {
+        match charge.measure {
+            Measure::Sum => sums.push(charge.meter),
+            Measure::Distinct(name) => wanted.push((name, vec![charge.meter], Some(charge.text))),
+            Measure::Max | Measure::Latest => {}
+        }
+    }
+    let known = |meter| {
+        let dimensions = names.dimensions(meter);
+        dimensions.filter(|name| !is_mark(name) && *name != CARRY_DIMENSION)
+    };
+    // Without any dimension, no spelling could group the sums.
+    if (sums.iter()).any(|meter| known(meter).next().is_some() || names.may_lack_dimensions(meter))
+    {
+        wanted.extend((new.period.by.iter()).map(|name| (&**name, sums.clone(), None)));
+    }
+    for (name, meters, charge) in wanted {
+        if !is_lacking(service, new, &meters, name).await? {
+            continue;
+        }
+        let others = meters.iter().flat_map(|meter| known(meter));
+        let other = nearest(name, others.filter(|other| *other != name));
+        let hint = other.map_or_else(String::new, |other| format!(" (the nearest is {other:?})"));
+        let (place, remedy) = match charge {
+            Some(text) => (
+                format!("the meter {:?}", meters[0]),
+                format!(
+                    "--meter, with {} if it was billed",
+                    shell_flag("--stop-meter", text)
+                ),
+            ),
+            None => ("any billed sum".to_owned(), "--by".to_owned()),
         };
-        suspects.extend((!is_all_cancelled).then_some(named));
+        return Err(Error::Flags(format!(
+            "no tenant has the dimension {name:?} in {place}{hint} in this period, so nothing was \
+             closed; correct the readings, or {remedy}"
+        )));
     }
-    let mut of_all_tenants = None;
-    if matches!(tenants, Tenants::Tenant(_)) && !suspects.is_empty() {
-        // A name that another tenant has is no typo. If this read fails, the suspicion stays.
-        of_all_tenants = read_all(service, periods, names).await.ok();
-    }
-    let all = of_all_tenants.as_ref().unwrap_or(names);
-    let unknown = suspects.iter().filter(|named| !named.is_known(all));
-    let verdicts = unknown.map(|named| judge(named, (tenants, period), names, all));
-    verdicts.filter_map(Result::transpose).collect()
+    Ok(())
 }

@@ -1,14 +1,14 @@
-//! Looks above and below a folder for books that bill the same usage.
+//! Looks above, below and beside a folder for books that bill the same usage.
 //!
 //! Invariant: two folders conflict only if they share a tenant, a charge and some time. A neighbour
 //! that cannot be read is skipped, since its own closings report that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::error::Error;
 use crate::folder;
-use crate::format::manifest::{Period, Tenants, instant};
+use crate::format::manifest::{Manifest, Period, Tenants, instant};
 
 /// How many levels of subfolders are searched, which also ends a loop of symbolic links.
 const DEPTH_MAX: usize = 4;
@@ -21,8 +21,9 @@ fn subfolders(folder: &Path) -> Vec<PathBuf> {
     paths.filter(|path| path.is_dir()).collect()
 }
 
-/// The folders above and below. A dry run's folder may not exist yet.
-fn neighbours(folder: &Path) -> BTreeSet<PathBuf> {
+/// The folders above and below, and `with_siblings` those beside, each with whether it is such a
+/// sibling. A dry run's folder may not exist yet.
+fn neighbours(folder: &Path, with_siblings: bool) -> BTreeMap<PathBuf, bool> {
     let absolute = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
     let own = absolute.canonicalize().ok();
     let path = own.as_ref().unwrap_or(&absolute);
@@ -32,8 +33,15 @@ fn neighbours(folder: &Path) -> BTreeSet<PathBuf> {
         level = level.iter().flat_map(|dir| subfolders(dir)).collect();
         all.extend_from_slice(&level);
     }
-    let real = all.iter().filter_map(|path| path.canonicalize().ok());
-    real.filter(|path| Some(path) != own.as_ref()).collect()
+    let parent = path.parent().filter(|_| with_siblings);
+    let siblings = parent
+        .into_iter()
+        .flat_map(subfolders)
+        .map(|path| (path, true));
+    let all = siblings.chain(all.into_iter().map(|path| (path, false)));
+    let real = all.filter_map(|(path, is_sibling)| Some((path.canonicalize().ok()?, is_sibling)));
+    real.filter(|(path, _)| Some(path) != own.as_ref())
+        .collect()
 }
 
 /// The time spans in which consecutive periods bill a charge.
@@ -59,23 +67,43 @@ fn conflict<'p>(own: &'p [Period], other: &'p [Period]) -> Option<(&'p str, [&'p
 
 /// Refuses a new period, the last of `open`, that a neighbour bills too. Returns a warning for each
 /// neighbour that overlaps only with closed periods, which no refusal could take back.
+///
+/// Only a folder's first closing looks at its siblings, because there may be one for each customer.
+/// A sibling may be of another service. Two siblings of all tenants divide nothing, so one is a
+/// copy or a trial, and gets a warning.
 pub(crate) fn check(
     folder: &Path,
-    tenants: &Tenants,
+    manifest: &Manifest,
     open: &[Period],
 ) -> Result<Vec<String>, Error> {
     let (closed, new) = open.split_at(open.len() - 1);
     let mut warnings = Vec::new();
-    for neighbour in neighbours(folder) {
+    let (tenants, all) = (&manifest.tenants, Tenants::Prefix(String::new()));
+    for (neighbour, is_sibling) in neighbours(folder, manifest.previous.is_none()) {
         let closings = folder::read(&neighbour).unwrap_or_default();
-        let theirs = closings.last().map(|last| &last.manifest.tenants);
-        let Some(theirs) = theirs.filter(|theirs| theirs.overlap(tenants)) else {
+        let Some(last) = closings.last().map(|last| &last.manifest) else {
             continue;
         };
+        let (theirs, services) = (
+            &last.tenants,
+            last.service.as_ref().zip(manifest.service.as_ref()),
+        );
+        if !theirs.overlap(tenants)
+            || is_sibling && services.is_some_and(|(one, other)| one != other)
+        {
+            continue;
+        }
         let periods = closings.iter().map(|closing| &closing.manifest.period);
         let periods = Vec::from_iter(periods.cloned());
         let books = format!("the books in \"{}\" ({theirs})", neighbour.display());
         if let Some((charge, [from, to])) = conflict(new, &periods) {
+            if is_sibling && *tenants == all && *theirs == all {
+                warnings.push(format!(
+                    "{books} already bill {charge:?} from {from} to {to}; invoice that time from \
+                     only one folder"
+                ));
+                continue;
+            }
             return Err(Error::Flags(format!(
                 "{books} already bill {charge:?} from {from} to {to}, so that usage would be \
                  billed twice, and nothing was closed. Leave that meter or that time to one \

@@ -4,10 +4,9 @@
 //! meters are checked first, so a tenant with very many cannot hide another tenant's meter.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use headcount_model::{Aggregate, Decimal, shell_flag};
+use headcount_model::{Aggregate, Decimal};
 use headcount_service_client::ServiceClient;
 
 use crate::bill::memos::{is_cancelled, is_usage};
@@ -26,10 +25,10 @@ const SHARED_LIST_METERS_MAX: usize = 20;
 const NAMED_METERS_MAX: usize = 20;
 const NAMED_TENANTS_MAX: usize = 3;
 
-/// The meters that are ignored, or that every open period bills.
-fn accounted<'a>(new: &'a Manifest, periods: &Periods) -> BTreeSet<&'a str> {
+/// The meters that are billed or ignored. A new meter is free in the periods before its first, and
+/// a stopped one is ignored, so no open period bills any other meter.
+fn accounted(new: &Manifest) -> BTreeSet<&str> {
     let mut meters = new.period.meter_names();
-    meters.retain(|meter| periods.open_without(meter).is_empty());
     meters.extend(new.ignored_meters.iter().map(String::as_str));
     meters
 }
@@ -43,10 +42,9 @@ fn unbilled<'l>(list: &'l NameList, accounted: &BTreeSet<&str>) -> Vec<&'l str> 
 pub(crate) async fn divide_if_crowded(
     service: &ServiceClient,
     new: &Manifest,
-    periods: &Periods,
     names: &mut Names,
 ) -> Result<(), Error> {
-    let accounted = accounted(new, periods);
+    let accounted = accounted(new);
     let count = |list: &NameList| {
         if new.ignores_other_meters {
             0
@@ -112,43 +110,46 @@ async fn has_usage(
     }
 }
 
-/// Describes the meter's usage in some periods that do not bill it, if there is any.
-async fn describe_usage(
+/// The first `most` tenants that have usage of the meter in `span`.
+pub(super) async fn users(
     service: &ServiceClient,
-    new: &Manifest,
-    periods: &Periods,
-    (meter, without): (&str, Range<usize>),
-) -> Result<Option<String>, Error> {
-    let (measure, span @ [from, to]) = (Aggregate::Count, periods.span(&without));
+    tenants: &Tenants,
+    meter: &str,
+    span: [&str; 2],
+    most: usize,
+) -> Result<Vec<String>, Error> {
     let question = Question {
         meter,
-        measure,
+        measure: Aggregate::Count,
         span,
     };
     let (mut candidates, mut users) = (Vec::new(), Vec::new());
     let add = |tenant, count: Decimal| candidates.extend((count > Decimal::ZERO).then_some(tenant));
-    reads::totals(service, &new.tenants, question, add).await?;
+    reads::totals(service, tenants, question, add).await?;
     for tenant in candidates {
-        if users.len() == NAMED_TENANTS_MAX {
-            users.push("and perhaps more".to_owned());
+        if users.len() == most {
             break;
         } else if has_usage(service, &tenant, Some(meter), &BTreeSet::new(), span).await? {
-            users.push(format!("{tenant:?}"));
+            users.push(tenant);
         }
     }
-    let mut text = format!(
-        "{meter:?}, used by {} between {from} and {to}",
-        users.join(", ")
-    );
-    if let Some(charge) = new.period.charges().find(|charge| charge.meter == meter) {
-        text = format!(
-            "{text}, before this folder billed it. A second folder can bill that time. To leave \
-             it out here, give both {} and {}",
-            shell_flag("--meter", charge.text),
-            shell_flag("--ignore-meter", meter)
-        );
+    Ok(users)
+}
+
+/// Describes the meter's usage in `span`, if there is any.
+async fn describe_usage(
+    service: &ServiceClient,
+    tenants: &Tenants,
+    meter: &str,
+    span @ [from, to]: [&str; 2],
+) -> Result<Option<String>, Error> {
+    let users = users(service, tenants, meter, span, NAMED_TENANTS_MAX + 1).await?;
+    let mut named = Vec::from_iter(users.iter().map(|tenant| format!("{tenant:?}")));
+    if let Some(last) = named.get_mut(NAMED_TENANTS_MAX) {
+        "and perhaps more".clone_into(last);
     }
-    Ok((!users.is_empty()).then_some(text))
+    let named = named.join(", ");
+    Ok((!users.is_empty()).then(|| format!("{meter:?}, used by {named} between {from} and {to}")))
 }
 
 /// Fails if the closing would omit usage, or if that cannot be ruled out.
@@ -161,13 +162,10 @@ pub(crate) async fn check(
     if new.ignores_other_meters {
         return Ok(());
     }
-    let accounted = accounted(new, periods);
+    let (accounted, open) = (accounted(new), periods.span(&periods.open));
     let selection = select(&names.lists, &accounted);
-    let unbilled = selection.meters.iter().flat_map(|meter| {
-        let ranges = periods.open_without(meter).into_iter();
-        ranges.map(move |without| (*meter, without))
-    });
-    let reads = stream::iter(unbilled).map(|usage| describe_usage(service, new, periods, usage));
+    let describe = |meter| describe_usage(service, &new.tenants, meter, open);
+    let reads = stream::iter(selection.meters).map(describe);
     let (mut reads, mut omitted) = (reads.buffered(PARALLEL_MAX), Vec::new());
     while let Some(usage) = reads.try_next().await? {
         if omitted.len() == NAMED_METERS_MAX {
@@ -177,7 +175,7 @@ pub(crate) async fn check(
         omitted.extend(usage);
     }
     // A single tenant's readings show whether it uses any of its many meters in an open period.
-    let (open, mut incomplete) = (periods.span(&periods.open), Vec::new());
+    let mut incomplete = Vec::new();
     for list in selection.incomplete {
         let may_omit = match &list.tenants {
             Tenants::Tenant(name) => has_usage(service, name, None, &accounted, open).await?,

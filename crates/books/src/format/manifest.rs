@@ -124,6 +124,9 @@ pub struct Manifest {
     /// The periods that end by this time are final after this closing.
     #[serde(default)]
     pub final_before: Option<String>,
+    /// The id of the service that was read, if the run has learnt it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
     /// When the run started, in RFC 3339.
     pub closed_at: String,
     /// Tenants that were found erased. Their periods up to this one are final.
@@ -236,6 +239,7 @@ pub(crate) mod tests {
             ignored_meters: Vec::new(),
             ignores_other_meters: false,
             final_before: None,
+            service: None,
             closed_at: to.to_owned(),
             erased: Vec::new(),
             busy: Vec::new(),

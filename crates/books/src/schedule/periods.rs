@@ -75,25 +75,14 @@ impl Periods {
         self.all.len() - 1
     }
 
-    /// The last period before the newest that bills a charge.
-    pub(crate) fn last_billed(&self, charge: &str) -> Option<usize> {
-        (0..self.newest()).rfind(|number| self.all[*number].bills(charge))
+    /// Whether no period before the newest bills the meter.
+    pub(crate) fn is_new(&self, meter: &str) -> bool {
+        let first = self.billed.get(meter).and_then(|ranges| ranges.first());
+        first.is_none_or(|range| range.start == self.newest())
     }
 
     pub(crate) fn open(&self) -> &[Period] {
         &self.all[self.open.clone()]
-    }
-
-    /// The ranges of open periods that bill the meter with no measure.
-    pub(crate) fn open_without(&self, meter: &str) -> Vec<Range<usize>> {
-        let (mut start, mut ranges) = (self.open.start, Vec::new());
-        for billed in self.billed.get(meter).into_iter().flatten() {
-            ranges.push(start..billed.start);
-            start = start.max(billed.end);
-        }
-        ranges.push(start..self.open.end);
-        ranges.retain(|range| !range.is_empty());
-        ranges
     }
 
     /// The meters that any period bills.

@@ -126,6 +126,7 @@ impl Request {
             period,
             tz: zone.iana_name().unwrap_or("UTC").to_owned(),
             tenants,
+            service: None,
             closed_at: format!("{now:.0}"),
             erased: Vec::new(),
             busy: Vec::new(),

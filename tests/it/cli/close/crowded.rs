@@ -94,22 +94,29 @@ async fn a_truncated_list_neither_hides_a_typo_nor_invents_one() {
         ("cots", "the meter \"cots\" (the nearest is \"cost\")"),
         ("own:distinct:taem", "no tenant has the dimension \"taem\""),
     ] {
-        Books::new().refuses(url, &format!("{period} --meter {meter}"), why);
+        Books::new().refuses(
+            url,
+            &format!("{period} --ignore-other-meters --meter {meter}"),
+            why,
+        );
     }
     let refusal = |flags| Books::new().refusal(url, &format!("{period} {flags}"));
-    let ran = refusal("--meter own:distinct:team --meter cost --by usr");
+    let ran = refusal("--meter own:distinct:team --meter cost --by usr --ignore-other-meters");
     assert_warns(
         &ran,
-        "(the nearest is \"user\"), so nothing was closed; check --by",
+        "(the nearest is \"user\") in this period, so nothing was closed",
     );
     let ran = refusal("--meter own:distinct:team --meter cost");
     assert_warns(&ran, "\"gb\", used by \"other\"");
     assert_warns(&ran, "in the readings of the tenant \"noisy\",");
-    assert_warns(&refusal("--meter own --by taem"), "check --by");
+    assert_warns(
+        &refusal("--meter own --by taem --ignore-other-meters"),
+        "or --by",
+    );
     let close = |flags| Books::new().close(url, &format!("{period} --ignore-other-meters {flags}"));
     let ran = close("--meter seats --meter cost --by user");
     assert!(!ran.stderr.contains("check --by"), "{}", ran.stderr);
-    assert_warns(&refusal("--tenant other --meter cots"), "check --meter");
+    assert_warns(&refusal("--tenant other --meter cots"), "\"cost\", used by");
     assert!(
         !close("--tenant other --meter own")
             .stderr

@@ -53,11 +53,16 @@ fn reading(tenant: &str, id: u64, day: &str, cost: i64, revision: u64) -> Value 
     })
 }
 
-struct Books(TempDir);
+/// The folder, and a parent that keeps it from being the sibling of other books.
+struct Books(
+    TempDir,
+    #[expect(dead_code, reason = "it is removed on drop")] TempDir,
+);
 
 impl Books {
     fn new() -> Self {
-        Self(TempDir::new().expect("made"))
+        let parent = TempDir::new().expect("made");
+        Self(TempDir::new_in(&parent).expect("made"), parent)
     }
 
     fn run(&self, url: &str, flags: &str) -> Ran {
@@ -226,17 +231,13 @@ async fn a_closing_has_its_period_and_what_has_changed_in_earlier_ones() {
         Vec::from_iter(voided.map(|entry| entry["id"].clone())),
         ["3"]
     );
+    let asks_for_id = |line: &str| line.starts_with("GET /expire ");
     for (line, _) in proxy.requests.lock().iter() {
         assert!(
-            line.contains("consistency=strong") && !line.contains("still"),
+            line.contains("consistency=strong") && !line.contains("still") || asks_for_id(line),
             "{line}"
         );
     }
-    books.refuses(
-        node.url(),
-        "--to 2025-08-01 --meter cots",
-        "no tenant has the meter",
-    );
     changed_books_are_refused(&node, &books);
 }
 

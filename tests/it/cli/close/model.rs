@@ -225,7 +225,7 @@ struct Free {
 }
 
 impl Free {
-    /// The meters that have usage in one of `open` that does not bill them, and are not free.
+    /// The meters that have usage in `open`, and are neither billed now nor free.
     fn omitted(&self, service: &Service, open: &[Period]) -> Vec<&'static str> {
         let is_omitted = |meter: &&str| {
             let has_usage = |period: &Period| {
@@ -233,8 +233,8 @@ impl Free {
                 readings.iter().any(|reading| !reading.is_cancelled(meter))
             };
             let is_free = self.has_all_others || self.meters.contains(meter);
-            !is_free
-                && (open.iter()).any(|period| period.charge(meter).is_none() && has_usage(period))
+            let is_billed = open.last().is_some_and(|new| new.charge(meter).is_some());
+            !is_free && !is_billed && open.iter().any(has_usage)
         };
         let meters = ["cost", "ms", NEW_METER].into_iter();
         meters.filter(is_omitted).collect()
@@ -262,11 +262,6 @@ impl Free {
         }
         for meter in self.omitted(service, open) {
             flags += &format!(" --ignore-meter {meter}");
-            flags.extend(
-                open[new]
-                    .charge(meter)
-                    .map(|charge| format!(" --meter {charge}")),
-            );
             self.meters.insert(meter);
         }
         flags
@@ -320,6 +315,12 @@ async fn close_months(node: &Node, seed: u64, expires: bool, coverage: &mut Cove
     let (mut charges, mut first_open, mut entries) = (BTreeSet::new(), 0, Vec::new());
     for month in FIRST_MONTH..FIRST_MONTH + 6 {
         service.change(node, tenant, &mut dice, month).await;
+        // Another tenant shows that the names are no typos, whatever the dice have left out.
+        let witness = serde_json::json!({
+            "tenant": "witness", "id": month, "time": time(month, 28),
+            "values": {"cost": 1, "ms": 1, NEW_METER: 1}, "dimensions": {"model": "l", "user": "u"},
+        });
+        post(node, "/readings", witness).await;
         let (from, to, by) = (time(month, 1), time(month + 1, 1), dice.of(&["", "model"]));
         let mut flags = format!("--json --tenant {tenant} --from {from} --to {to} --by={by}");
         flags += dice.of(&["", "", "", " --recheck"]);

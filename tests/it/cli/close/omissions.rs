@@ -20,6 +20,7 @@ async fn readings_without_a_distinct_dimension_are_reported_when_they_are_billed
     let many = (10..32).map(|number| renamed(&format!("t{number}"), 1, "06-10"));
     let late_and_new = [renamed("z", 2, "05-20"), renamed("z", 3, "06-10")];
     post(&node, "/readings", many.chain(late_and_new).collect()).await;
+    post(&node, "/readings", reading("right", 1, "06-10", 5, 0)).await;
     let june = books.close(node.url(), "--to 2025-07-01");
     assert_warns(&june, r#""cost:distinct:model" does not count"#);
     assert_warns(&june, r#"by tenant: "z" (2), "t10" (1), "#);
@@ -87,11 +88,9 @@ async fn a_service_without_the_billed_meters_gets_no_period_closed() {
         books.refuses(wrong.url(), "--to 2025-07-01", why);
         let forced = books.close(wrong.url(), "--to 2025-07-01 --refund-missing");
         assert_warns(&forced, why);
-        books.refuses(
-            wrong.url(),
-            "--to 2025-08-01 --final-before 2025-07-01",
-            why,
-        );
+        // The books now know that service.
+        let again = books.close(wrong.url(), "--to 2025-08-01 --dry-run");
+        assert!(!again.stderr.contains(why), "{again:?}");
         assert_eq!(books.close(live.url(), &final_up_to(8)).stderr, "");
         assert_eq!(books.csv()[1..], ["a,cost,06-01,07-01,5,1,true,5"]);
         let forced = books.close(wrong.url(), &(final_up_to(9) + " --refund-missing"));

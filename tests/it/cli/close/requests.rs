@@ -28,8 +28,8 @@ async fn among_many_periods_only_the_changed_one_is_listed() {
         let sent = requests(&node, &books, &format!("--to 2025-05-{day}"));
         assert_eq!(
             sent.len(),
-            6,
-            "horizon, two digests, key, names, list: {sent:?}"
+            7,
+            "service, horizon, two digests, key, names, list: {sent:?}"
         );
     }
     // These leave the sum and the count as they are.
@@ -40,7 +40,7 @@ async fn among_many_periods_only_the_changed_one_is_listed() {
     assert_eq!(lists.len(), 1, "{lists:?}");
     assert!(lists[0].contains("from=2025-05-13") && lists[0].contains("to=2025-05-14"));
     assert_eq!(books.billed("a"), by_value(&listed(&node, "a", "").await));
-    assert_eq!(requests(&node, &books, "--to 2025-05-24").len(), 5);
+    assert_eq!(requests(&node, &books, "--to 2025-05-24").len(), 6);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -57,18 +57,19 @@ async fn other_tenants_are_consulted_before_a_name_is_called_a_typo() {
     let first = format!("{MAY} --tenant a");
     let close = |flags| Books::new().close(node.url(), &format!("{first} {flags}"));
     assert_eq!(close("--meter seats:latest --by region").stderr, "");
-    assert_warns(&close("--meter saets"), "is \"seats\"); check --meter");
-    assert_warns(&close("--by customer"), "check --by");
     assert_eq!(close("--meter unused").stderr, "");
     for (flags, nearest) in [
-        ("--by regoin", "region"),
+        ("--by modle", "model"),
         ("--meter cost:distinct:Model", "model"),
     ] {
-        let why = format!("is {nearest:?}), so nothing was closed");
+        let why = format!("is {nearest:?}) in this period, so nothing was closed");
         Books::new().refuses(node.url(), &format!("{first} {flags}"), &why);
     }
     let typo = format!("{} --ignore-other-meters", first.replace("cost", "cots"));
     Books::new().refuses(node.url(), &typo, "is \"cost\"), so nothing was closed");
+    let unused = "--meter images --ignore-other-meters --tenant b";
+    let lenient = Books::new().close(node.url(), &format!("{MAY} {unused}"));
+    assert_warns(&lenient, "is \"seats\"); check --meter");
     let sent = requests(&node, &Books::new(), &first);
     assert!(!sent.concat().contains(" /meters?"), "{sent:?}");
 }

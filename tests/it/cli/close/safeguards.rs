@@ -30,7 +30,7 @@ async fn a_meter_with_usage_is_billed_or_ignored() {
         }
     }
     let first = "--prefix eu- --meter cost:max --ignore-meter ms --from 2025-05-01 --to 2025-06-01";
-    let typo = format!("{first} --meter cost:distinct:modle");
+    let typo = format!("{first} --ignore-meter gpu --meter cost:distinct:modle");
     books.refuses(node.url(), &typo, "no tenant has the dimension \"modle\"");
     let refusal = books.refusal(node.url(), first);
     assert_warns(
@@ -48,7 +48,7 @@ async fn a_meter_with_usage_is_billed_or_ignored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn late_usage_of_a_new_meter_stops_a_closing_until_it_is_declared_free() {
+async fn late_usage_of_a_new_meter_stops_a_closing_until_it_is_billed_or_ignored() {
     let (node, books, lenient) = (Node::start(&[]), Books::new(), Books::new());
     post(&node, "/readings", reading("a", 1, "05-10", 5, 0)).await;
     books.close(node.url(), MAY);
@@ -58,14 +58,73 @@ async fn late_usage_of_a_new_meter_stops_a_closing_until_it_is_declared_free() {
     post(&node, "/readings", late).await;
     assert_eq!(lenient.close(node.url(), "--to 2025-07-01").stderr, "");
     books.refuses(node.url(), "--to 2025-07-01", r#""gpu", used by "a""#);
-    let added = "--to 2025-07-01 --meter gpu";
-    books.refuses(
-        node.url(),
-        added,
-        "give both --meter gpu and --ignore-meter",
+    let said = "Billed from 2025-06-01 on, and not before: \"gpu\", \"unused\"\n";
+    // 0.11 needed both flags, and a repeated run prints the same.
+    for flags in [
+        "--dry-run --ignore-meter gpu",
+        "--from 2025-06-01",
+        "--from=2025-06-01",
+    ] {
+        let june = format!("--to 2025-07-01 --meter gpu --meter unused {flags}");
+        assert!(books.close(node.url(), &june).stdout.ends_with(said));
+    }
+    let july = books.close(node.url(), "--to 2025-08-01");
+    assert_eq!((&*july.stderr, july.stdout.contains("Billed")), ("", false));
+    assert!(
+        books
+            .entries()
+            .iter()
+            .all(|it| it["values"]["gpu"].is_null())
     );
-    books.close(node.url(), &format!("{added} --ignore-meter gpu"));
-    assert_eq!(books.close(node.url(), "--to 2025-08-01").stderr, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dimension_that_the_sender_renames_stops_a_later_closing() {
+    let node = Node::start(&[]);
+    let mut renamed = reading("a", 2, "06-10", 5, 0);
+    renamed["dimensions"] = json!({"model_id": "l"});
+    post(
+        &node,
+        "/readings",
+        json!([reading("a", 1, "05-10", 5, 0), renamed]),
+    )
+    .await;
+    for (flags, remedy) in [
+        (
+            "--meter cost:distinct:model",
+            "--stop-meter cost:distinct:model",
+        ),
+        ("--by model", "--by="),
+    ] {
+        let (books, idle) = (Books::new(), Books::new());
+        books.close(node.url(), &format!("{MAY} --tenant a {flags}"));
+        let why = r#"(the nearest is "model_id") in this period"#;
+        books.refuses(node.url(), "--to 2025-07-01", why);
+        books.close(node.url(), &format!("--to 2025-07-01 {remedy}"));
+        let june = "--meter cost --from 2025-06-01 --to 2025-07-01";
+        idle.close(node.url(), &format!("{june} --tenant idle {flags}"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_closing_refuses_what_a_sibling_of_the_same_service_bills() {
+    let (node, other, parent) = (Node::start(&[]), Node::start(&[]), Books::new());
+    post(&node, "/readings", reading("a", 1, "05-10", 5, 0)).await;
+    let close = |node: &Node, name: &str, flags: &str| {
+        let folder = parent.0.path().join(name);
+        let ran = at(
+            node.url(),
+            &format!("close {} {MAY}{flags}", folder.display()),
+        );
+        (ran.status.success(), ran.stderr.contains("already bill"))
+    };
+    assert_eq!(close(&node, "each/a", " --tenant a"), (true, false));
+    assert_eq!(close(&node, "each/b", " --tenant a"), (false, true));
+    assert_eq!(close(&node, "each/all", ""), (false, true));
+    assert_eq!(close(&node, "each/b", " --tenant b"), (true, false));
+    assert_eq!(close(&other, "each/staging", " --tenant a"), (true, false));
+    assert_eq!(close(&node, "all/books", ""), (true, false));
+    assert_eq!(close(&node, "all/trial", ""), (true, true));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -86,6 +145,7 @@ async fn a_new_name_in_by_must_be_in_some_billed_sum() {
         "the dimension \"region\"",
     );
     assert_eq!(books.close(node.url(), &format!("{may}disk")).stderr, "");
+    post(&node, "/readings", reading("a", 3, "06-10", 5, 0)).await;
     books.refuses(
         node.url(),
         "--to 2025-07-01 --by modle",
