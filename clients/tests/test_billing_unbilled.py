@@ -54,6 +54,26 @@ def test_a_removed_row_is_missed_once_its_tenant_has_new_usage(shop: Shop) -> No
     assert "'left': has usage of 'tokens', but no subscription" in shop.errors
 
 
+def test_a_removed_row_is_missed_once_a_closed_month_changes(shop: Shop) -> None:
+    shop.post("2025-01-10", 2000, "left", user="ann")
+    shop.bill("2025-02-01", ROW, "left,2025-01-01,UTC,")
+    shop.bill("2025-03-01", ROW)
+    shop.post("2025-01-30", 1, "left", user="ann")
+    shop.bill("2025-03-01", ROW, status=1)
+    assert "'left': has late usage or refunds of 'tokens', but no subscription" in shop.errors
+
+
+def test_a_plan_must_not_misname_a_meter_that_another_plan_has(shop: Shop) -> None:
+    shop.edit("prices.py", '"gb:max"', '"gigabytes:max"')
+    shop.edit("prices.py", 'tiers={"tokens": By(', 'tiers={"gb": [(0, "1")], "tokens": By(')
+    shop.post("2025-01-10", 5, user="ann")
+    shop.post("2025-01-10", 7, meter="gb")
+    assert shop.bill("2025-02-01", ROW + ",pro", status=1) == []
+    assert "prices 'gigabytes', which nobody sends, but not 'gb'" in shop.errors
+    set_free(shop, "FREE_METERS", "gb")
+    assert shop.bill("2025-02-01", ROW + ",pro") and shop.errors == ""
+
+
 def test_an_outage_does_not_look_like_an_absence_of_tenants(shop: Shop) -> None:
     lines = shop.bill("2025-02-01", ROW)
     shop.service.kill()

@@ -6,7 +6,7 @@ import os
 import re
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
-from datetime import date, datetime, tzinfo
+from datetime import date, datetime, timedelta, tzinfo
 from pathlib import Path
 from typing import Optional
 from urllib.parse import quote, unquote
@@ -15,7 +15,7 @@ from groups import plan_dimensions
 from invoices import PLACEHOLDER_METER, Closing, GroupBy, Invoices, changes, local
 from months import Billed, Month, billing_months
 from price_list import FREE_METERS, GROUP_BY, Plan, meter_name, priced_meters
-from service import run, timestamp
+from service import is_sent, run, timestamp, used_meter
 from subscriptions import Subscription
 
 UNPRICED_REMEDY = "To bill such a meter, add it to the customer's plan in prices.py; otherwise add it to FREE_METERS"
@@ -56,10 +56,9 @@ def closed_meters(plan: Plan, earlier: list[list[str]]) -> list[str]:
     return list(dict.fromkeys([*(earlier[-1] if earlier else []), *plan.tiers])) or [PLACEHOLDER_METER]
 
 
-def ignored_meters(meters: list[str], earlier: list[list[str]]) -> list[str]:
-    """The known meters that this or an earlier closing lacks. `close` refuses the usage of any further meter."""
-    always_closed = set(map(meter_name, meters)).intersection(*(map(meter_name, each) for each in earlier))
-    return sorted({*priced_meters(), *FREE_METERS} - always_closed)
+def ignored_meters(meters: list[str]) -> list[str]:
+    """The known meters that this closing lacks. `close` refuses the usage of any further meter."""
+    return sorted({*priced_meters(), *FREE_METERS} - set(map(meter_name, meters)))
 
 
 def is_routine(warning: str, month: Month) -> bool:
@@ -67,8 +66,19 @@ def is_routine(warning: str, month: Month) -> bool:
     if about := re.match(r'"(.*?)" (bills 0 for|does not count)', warning):
         is_idle = about[2] == "bills 0 for" and not month.has_fee
         return is_idle or about[1] not in month.plan.tiers
-    # A plan may price what nobody uses yet. `close` refuses a name that misspells one of the tenant's meters.
-    return warning.startswith("no tenant has the meter ")
+    return False
+
+
+def check_plan_meters(tenant: str, plan: Plan, start: datetime, end: datetime) -> None:
+    """Another plan's meter is free, so `close` cannot tell that this plan has the wrong name for it."""
+    own = set(map(meter_name, plan.tiers))
+    others = priced_meters() - own - set(FREE_METERS)
+    unsent = [meter for meter in sorted(own) if others and not is_sent(meter, start.isoformat())]
+    if unsent and (used := used_meter(tenant, others.__contains__, start, end.isoformat())):
+        raise ValueError(
+            f"the plan prices {unsent[0]!r}, which nobody sends, but not {used!r}, which the customer uses; "
+            f"correct the plan, or add {used!r} to FREE_METERS in prices.py"
+        )
 
 
 def write_json(path: Path, content: object) -> None:
@@ -150,20 +160,22 @@ class Books:
 
     def close_due(self, history: list[Subscription], today: date, final_before: Optional[datetime]) -> Iterator[str]:
         """Closes up to each month's end, starting where the books end. Yields the warnings."""
-        closings = self.closings()
+        closings, zone = self.closings(), history[0].zone
         start = closings[-1].end if closings else str(history[0].start)
         boundaries = [*(closing.start for closing in closings), start]
         earlier = [closing.meters for closing in closings]
         for month in billing_months(history, today, self.billed(closings)):
             if local(start).date() < month.end <= today:
                 meters = closed_meters(month.plan, earlier)
+                span = [timestamp(start), timestamp(str(month.end))]
+                check_plan_meters(self.tenant, month.plan, *(it.replace(tzinfo=it.tzinfo or zone) for it in span))
                 boundaries.append(str(month.end))
-                command = ["close", f"--tenant={self.tenant}", f"--tz={history[0].zone}"]
+                command = ["close", f"--tenant={self.tenant}", f"--tz={zone}"]
                 command += [f"--from={start}", f"--to={month.end}", *(f"--meter={meter}" for meter in meters)]
-                command += [f"--ignore-meter={meter}" for meter in ignored_meters(meters, earlier)]
+                command += [f"--ignore-meter={meter}" for meter in ignored_meters(meters)]
                 # An empty --by clears the dimensions that the closing would inherit.
                 command += [f"--by={group_by(month.plan)}"]
-                command += final_flags(boundaries, final_before, history[0].zone) if final_before else []
+                command += final_flags(boundaries, final_before, zone) if final_before else []
                 done = run(*command, "--", str(self.folder))
                 if done.returncode != 0:
                     remedy = f"\n  {UNPRICED_REMEDY}" if "--ignore-meter" in done.stderr else ""
@@ -173,6 +185,17 @@ class Books:
                         yield f"closing up to {month.end}: {warning}"
                 earlier.append(meters)
                 start = str(month.end)
+
+    def unbilled_adjustment(self, end: str) -> Optional[str]:
+        """A meter whose closed periods have changed since the last closing, which ends at `end`."""
+        soon = (timestamp(end) + timedelta(milliseconds=1)).isoformat()
+        # Periods that have expired are skipped only if they become final.
+        flags = ["--dry-run", "--json", "--ignore-other-meters", f"--to={soon}", f"--final-before={end}"]
+        done = run("close", *flags, "--", str(self.folder))
+        if done.returncode != 0 and "have expired" not in done.stderr:
+            raise ValueError(done.stderr.strip())
+        rows = (json.loads(line) for line in done.stdout.split("\n") if line)
+        return next((row["meter"] for row in rows if row["adjustment"] and row["value"] != "0"), None)
 
     def issue(self, invoices: Invoices, pricing: Pricing) -> None:
         """Records the invoices, unless they contradict the recorded ones."""

@@ -3,6 +3,7 @@
 Invariant: a command that fails raises an error with its cause, so a failure never looks like an absence of usage.
 """
 
+import functools
 import json
 import re
 import subprocess
@@ -32,6 +33,16 @@ def tenants() -> list[str]:
     if done.returncode != 0:
         raise ValueError(done.stderr.strip())
     return [json.loads(line)["tenant"] for line in done.stdout.split("\n") if line]
+
+
+@functools.cache
+def is_sent(meter: str, start: str) -> bool:
+    """Whether any tenant has a reading of the meter from `start` on."""
+    question = [f"--meter={meter}", "--measure=count", f"--from={start}"]
+    done = run("usage", *question, "--format=ndjson", "--consistency=strong")
+    if done.returncode != 0:
+        raise ValueError(f"cannot read the meter {meter!r}: {done.stderr.strip()}")
+    return any(json.loads(line)["total"] != "0" for line in done.stdout.split("\n") if line)
 
 
 def billable_meters(reading: dict[str, Any]) -> list[str]:

@@ -7,7 +7,7 @@ from collections.abc import Container, Iterator
 from datetime import date
 from pathlib import Path
 
-from books import Books
+from books import Books, billed_tenants
 from invoices import Closing, closed_months, plans_until
 from price_list import FREE_METERS, is_free_tenant, meter_name, priced_meters
 from service import tenants, timestamp, used_meter
@@ -15,17 +15,19 @@ from subscriptions import Subscription
 
 
 def unsubscribed(root: Path, listed: Container[str], today: date) -> Iterator[tuple[str, str]]:
-    """Each tenant without a row that has usage before today, and after the end of its books, with the error."""
+    """Each tenant without a row that has usage or adjustments which its books lack, with the error."""
     free = set(FREE_METERS) - priced_meters()
-    for tenant in tenants():
+    remedy = "add a row, or add the tenant to FREE_TENANTS in prices.py"
+    for tenant in sorted({*tenants(), *billed_tenants(root)}):
         if tenant in listed or is_free_tenant(tenant):
             continue
         try:
-            closings = Books(root, tenant).closings()
-            start = timestamp(closings[-1].end) if closings else None
-            if meter := used_meter(tenant, lambda name: name not in free, start, str(today)):
-                remedy = "add a row, or add the tenant to FREE_TENANTS in prices.py"
+            books = Books(root, tenant)
+            end = next((closing.end for closing in reversed(books.closings())), None)
+            if meter := used_meter(tenant, lambda name: name not in free, timestamp(end) if end else None, str(today)):
                 yield tenant, f"has usage of {meter!r}, but no subscription; {remedy}"
+            elif end and (meter := books.unbilled_adjustment(end)):
+                yield tenant, f"has late usage or refunds of {meter!r}, but no subscription; {remedy}"
         except (OSError, ValueError) as error:
             yield tenant, f"has no subscription, and cannot be checked for usage: {error}"
 
