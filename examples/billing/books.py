@@ -66,7 +66,8 @@ def is_routine(warning: str, month: Month) -> bool:
     if about := re.match(r'"(.*?)" (bills 0 for|does not count)', warning):
         is_idle = about[2] == "bills 0 for" and not month.has_fee
         return is_idle or about[1] not in month.plan.tiers
-    return False
+    # `check_plan_meters` has looked at the meters that nobody uses.
+    return warning.startswith("no tenant has the meter ")
 
 
 def check_plan_meters(tenant: str, plan: Plan, start: datetime, end: datetime) -> None:

@@ -46,7 +46,7 @@ pub struct Closing {
     pub dir: PathBuf,
     /// The content of `closing.json`.
     pub manifest: Manifest,
-    /// In the result of [`crate::close`]: the charges that the previous closing did not have.
+    /// In the result of [`crate::close()`]: the charges that the previous closing did not have.
     pub added: Vec<String>,
     /// The SHA-256 of `closing.json`.
     pub(crate) hash: String,

@@ -143,7 +143,7 @@ pub struct Reading<'a> {
     pub dimensions: &'a [Cow<'a, str>],
     /// Whether the row is a post or an export, whose names no spreadsheet has changed.
     pub has_exact_names: bool,
-    /// Whether the row has no id, and a cell with the word `Total`.
+    /// Whether a cell of the row has the word `Total`.
     pub says_total: bool,
 }
 

@@ -6,6 +6,8 @@ use headcount_model::{DECIMALS, Decimal};
 
 /// The relative difference that a total may have, because exports round each row.
 const TOLERANCE: f64 = 0.001;
+/// The number of different results of [`shape`].
+pub(crate) const SHAPES: usize = 4;
 
 /// Whether `amount` could be the total of rows whose amounts add up to `sum`.
 pub fn is_near(amount: Decimal, sum: Decimal) -> bool {
@@ -16,10 +18,14 @@ pub fn is_near(amount: Decimal, sum: Decimal) -> bool {
     (amount - sum).abs() < TOLERANCE * sum.abs()
 }
 
-/// Whether a cell has the word, in any letter case, as `Subtotal` and `InvoiceTotal` do.
+/// Whether a cell has the word, as `Subtotal` and `Total_Rows` do, but `TotalEnergies` does not.
 pub fn says_total(cell: &[u8]) -> bool {
-    cell.windows(5)
-        .any(|part| part.eq_ignore_ascii_case(b"total"))
+    let mut places = cell.windows(5).enumerate();
+    places.any(|(at, part)| {
+        let is_word = |rest: &[u8]| !rest.first().is_some_and(u8::is_ascii_alphabetic);
+        let rest = &cell[at + part.len()..];
+        part.eq_ignore_ascii_case(b"total") && is_word(rest.strip_prefix(b"s").unwrap_or(rest))
+    })
 }
 
 /// Whether an id is a label, such as `Grand Total:` or `Total users: 3`. No real id is like that,
@@ -36,7 +42,14 @@ pub(crate) fn is_label(id: &str) -> bool {
             && is_count()
 }
 
-/// Whether a cell is like `r17`, and unlike the words that a total or a footer has for an id.
+/// Whether a cell is like `r17` or `a@b.example`, and unlike the words that a total or a footer has
+/// for an id.
 pub(crate) fn is_like_id(cell: &[u8]) -> bool {
-    cell.iter().any(u8::is_ascii_digit) && !cell.contains(&b' ') && !says_total(cell)
+    let is_in_no_word = |byte: &u8| byte.is_ascii_digit() || b"@/.".contains(byte);
+    cell.iter().any(is_in_no_word) && !cell.contains(&b' ') && !says_total(cell)
+}
+
+/// Whether an id has a digit, and whether it has a space: a number below [`SHAPES`].
+pub(crate) fn shape(id: &[u8]) -> usize {
+    usize::from(id.iter().any(u8::is_ascii_digit)) + 2 * usize::from(id.contains(&b' '))
 }

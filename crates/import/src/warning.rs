@@ -6,8 +6,8 @@ use headcount_model::shell_flag;
 
 use crate::quote::shown;
 
-const TOTALS: &str = "is left out as a total or a footer: the row lacks its time, or as an item \
-    its id or tenant, and has no amount of its own";
+const TOTALS: &str = "is left out as a total or a footer, because its row lacks a time, an id or a \
+    tenant, and adds no amount to the others";
 const DECIMAL: &str = "looks like an integer that was exported as a decimal; it counts as written, \
     apart from the same number without the decimal part";
 const SKIPPED_TIME: &str = "does not exist in the zone of --tz, whose clocks skip it; it counts \

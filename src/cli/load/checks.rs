@@ -225,9 +225,19 @@ impl<'a> Checks<'a> {
     }
 
     fn fault_of_files(&mut self) -> Option<SourceError> {
-        let mut fields = std::mem::take(&mut self.lacking_fields).into_values();
-        let lacking = fields.find(|(files, _)| *files >= self.files_with_rows);
-        (lacking.map(|(_, error)| error))
+        let mut lacking = None;
+        for (name, (files, error)) in std::mem::take(&mut self.lacking_fields) {
+            if files >= self.files_with_rows {
+                lacking.get_or_insert(error);
+            } else {
+                // Some exporters omit null fields, so a part may lack one for good reasons.
+                self.load.report.caution(&format!(
+                    "no row has the field {name:?} in {files} of the files, such as {}",
+                    error.file
+                ));
+            }
+        }
+        lacking
             .or(self.total.take())
             .or_else(|| Some(self.refusal(&self.ids.clash()?)))
     }

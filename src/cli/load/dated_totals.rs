@@ -6,11 +6,13 @@
 use std::hash::BuildHasher;
 
 use hashbrown::HashMap;
-use headcount_import::{Reading, is_near};
+use headcount_import::{Reading, is_near, says_total};
 use headcount_model::Decimal;
 
 /// A sum of fewer different amounts is common by chance, as in 1 + 2 = 3.
 const AMOUNTS_MIN: usize = 6;
+/// Subtotals with ids are at most one row in this many. A plan called `Total` may be in more.
+const ROWS_PER_SUBTOTAL_MIN: u64 = 4;
 /// The most times, tenants, and pairs of both, whose rows are examined.
 const GROUPS_MAX: usize = 1_000;
 
@@ -66,25 +68,39 @@ fn total_of_most<'g>(groups: impl ExactSizeIterator<Item = &'g Group>) -> Option
     first.filter(|_| with_total.len() * 2 > all && different.len() == AMOUNTS_MIN)
 }
 
+#[derive(Clone, Copy)]
+struct Labelled {
+    first: Row,
+    sum: Decimal,
+    rows: u64,
+    /// Whether one of them has an id like any other row.
+    has_id: bool,
+}
+
 /// The amounts of a file in one meter.
 #[derive(Clone, Default)]
 struct Meter {
     all: Group,
-    /// The sum of the rows that say `Total` and have no id, and the first of them.
-    labelled: Option<(Decimal, Row)>,
+    /// The number of rows in `all`.
+    rows: u64,
+    /// The rows that say `Total`.
+    labelled: Option<Labelled>,
     /// The groups by time, by tenant, and by both.
     groupings: [HashMap<(Option<i64>, u64), Group>; 3],
 }
 
 impl Meter {
     fn total(&self) -> Option<Row> {
-        let labelled = self.labelled.filter(|(sum, (_, first))| {
-            let others = self.all.sum + -*sum;
+        let labelled = self.labelled.filter(|labelled| {
+            let (sum, others) = (labelled.sum, self.all.sum + -labelled.sum);
+            let is_no_chance = self.all.different.len() == AMOUNTS_MIN
+                && labelled.rows * ROWS_PER_SUBTOTAL_MIN <= self.rows;
             // Subtotals and a grand total have every amount twice.
-            is_near(*sum, others) || sum != first && is_near(*sum, others + others)
+            (is_near(sum, others) || labelled.rows > 1 && is_near(sum, others + others))
+                && (is_no_chance || !labelled.has_id)
         });
         let mut groupings = self.groupings.iter();
-        (labelled.map(|(_, first)| first))
+        (labelled.map(|labelled| labelled.first))
             .or_else(|| total_of_most([&self.all].into_iter()))
             .or_else(|| groupings.find_map(|groups| total_of_most(groups.values())))
     }
@@ -109,9 +125,18 @@ impl DatedTotals {
             };
             let row = (line, amount);
             meter.all.add(row);
+            meter.rows += 1;
             if reading.says_total {
-                let (sum, _) = meter.labelled.get_or_insert((Decimal::ZERO, row));
-                *sum = *sum + amount;
+                let labelled = meter.labelled.get_or_insert(Labelled {
+                    first: row,
+                    sum: Decimal::ZERO,
+                    rows: 0,
+                    has_id: false,
+                });
+                labelled.sum = labelled.sum + amount;
+                labelled.rows += 1;
+                labelled.has_id |=
+                    !reading.columns.id_from_row && !says_total(reading.id.as_bytes());
             }
             let keys = [(time, 0), (None, tenant), (time, tenant)];
             for (groups, key) in meter.groupings.iter_mut().zip(keys) {

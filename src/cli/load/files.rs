@@ -70,7 +70,7 @@ fn standard_input() -> io::Result<File> {
 #[derive(Debug, Error)]
 #[error("{file}{} {error}", if matches!(.error, ReadError::Line(..)) { ',' } else { ':' })]
 pub(crate) struct SourceError {
-    file: String,
+    pub(super) file: String,
     pub(super) error: ReadError,
 }
 

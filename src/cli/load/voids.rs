@@ -136,6 +136,7 @@ async fn check_all(load: &Load, service: &ServiceClient) -> Result<RowSet, Check
     let look_up = LookUp {
         service,
         target: *load.target.lock(),
+        passes_erased: true,
         of_correction: args.revision.is_some_and(|revision| revision > 0),
     };
     let mut skipped = RowSet::default();

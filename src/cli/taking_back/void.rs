@@ -247,6 +247,7 @@ async fn void_ids(
             service,
             target,
             of_correction: false,
+            passes_erased: false,
         };
         effect = Some(check_ids(look_up, tenant, ids, args).await?);
     }

@@ -27,6 +27,8 @@ pub(crate) struct LookUp<'a> {
     pub target: PostKind,
     /// Whether `--revision` names a revision above 0.
     pub of_correction: bool,
+    /// Whether the ids of erased tenants pass, for the service to leave them out.
+    pub passes_erased: bool,
 }
 
 impl LookUp<'_> {

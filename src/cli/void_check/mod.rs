@@ -164,6 +164,7 @@ pub(crate) async fn check(
                 Verdict::TakesBack(amounts) => checked.effect.take_back(amounts),
                 Verdict::VoidedAlready => checked.effect.already_voided += 1,
                 Verdict::Expired => checked.effect.expired += 1,
+                Verdict::Refused(Fault::Erased) if look_up.passes_erased => {}
                 Verdict::Refused(fault) => {
                     refused(&claim, &fault);
                     checked.refused += 1;

@@ -107,6 +107,25 @@ fn a_total_with_a_time_refuses_its_file_but_a_sum_by_chance_does_not() {
 }
 
 #[test]
+fn subtotals_with_ids_are_refused_but_a_plan_called_total_is_not() {
+    let user = User::of("http://localhost:1");
+    let months =
+        "a,1,p,1 a,2,p,20 a,3,p,300 a,4,Total,321 a,5,p,4 a,6,p,50 a,7,p,600 a,8,Total,654";
+    for (rows, is_refused) in [(months, true), ("a,1,p,1 a,2,q,2 b,3,Total,3", false)] {
+        let table = table(rows);
+        let numbered = (table.lines().zip(0..)).map(|(row, number)| format!("{row},r{number}\n"));
+        user.write("rows", String::from_iter(numbered));
+        let ran = user.run(format!("{DRY_RUN} --id-column r0").split(' '), "");
+        assert_eq!(
+            ran.stderr.contains("line 5: the amount"),
+            is_refused,
+            "{ran:?}"
+        );
+        assert_eq!(ran.status.success(), !is_refused);
+    }
+}
+
+#[test]
 fn each_tenant_has_one_currency_and_one_spelling_of_its_ids() {
     let user = User::of("http://localhost:1");
     for (rows, why) in [
@@ -147,7 +166,12 @@ fn a_file_means_what_its_rows_mean_in_a_post() {
         "no field usr",
     );
     assert_eq!(total("n"), "200");
-    user.types(&format!("load d {flags} --dimension-column user"), "");
+    let loaded = user.types(&format!("load d {flags} --dimension-column user"), "");
+    assert!(
+        loaded
+            .stderr
+            .contains(r#""m" in 1 of the files, such as d/a"#)
+    );
     assert_eq!((total("n"), total("m")), (json!("201"), json!("4")));
 
     user.write("export", user.ok("readings --format csv"));

@@ -252,6 +252,7 @@ fn other_commands_tell_of_an_erased_tenant() {
     assert_eq!(user.ok("count a b c"), "a\t0\terased\nb\t1\nc\t0\n");
     assert!(user.ok("count a --json").contains("\"erased\":true"));
     assert!(!user.ok("count c --json").contains("erased"));
+    assert!(user.types("void rows", "").stdout.contains("Ids: 1 voided"));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Refuses the names of meters and dimensions under which a closing would bill nothing.
 //!
 //! Invariant: a name that any tenant uses is no typo. A mistyped meter leaves the right one
-//! unbilled, which `unbilled` finds, so meters are checked here only if that check is off.
+//! unbilled, which `unbilled` finds, so a meter is checked here only beside ignored ones.
 
 use std::collections::BTreeSet;
 
@@ -57,21 +57,24 @@ pub(crate) async fn check_meters(
         )));
     }
     let billed = new.period.meter_names();
-    let is_free =
-        |meter: &&String| !billed.contains(&***meter) && !new.ignored_meters.contains(meter);
-    let free = BTreeSet::from_iter(names.meters().filter(is_free));
+    let free = BTreeSet::from_iter(names.meters().filter(|meter| !billed.contains(&***meter)));
     let bills_nothing = !billed.iter().any(|meter| names.has_meter(meter));
     let (since, mut warnings) = (names.since.to_string(), Vec::new());
-    for &meter in billed.iter().filter(|_| new.ignores_other_meters) {
+    for &meter in &billed {
         let is_unknown = periods.is_new(meter) && !names.has_meter(meter);
         let Some(other) = nearest(meter, free.iter().copied()).filter(|_| is_unknown) else {
             continue;
         };
-        if anyone_has(service, (meter, None), [&since, END_OF_TIME]).await? {
+        let is_near = distance(meter, other) <= TYPOS_MAX.min(meter.chars().count() / 3);
+        let is_confirmed = new.ignored_meters.contains(other);
+        let is_hidden = new.ignores_other_meters && !is_confirmed;
+        if !(is_hidden || is_confirmed && is_near)
+            || anyone_has(service, (meter, None), [&since, END_OF_TIME]).await?
+        {
             continue;
         }
         let what = format!("no tenant has the meter {meter:?} (the nearest is {other:?})");
-        if bills_nothing || distance(meter, other) <= TYPOS_MAX.min(meter.chars().count() / 3) {
+        if is_hidden && (is_near || bills_nothing) {
             return Err(Error::Flags(format!(
                 "{what}, so nothing was closed; correct --meter, or confirm it with {}",
                 shell_flag("--ignore-meter", other)

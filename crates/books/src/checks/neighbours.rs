@@ -68,7 +68,7 @@ fn conflict<'p>(own: &'p [Period], other: &'p [Period]) -> Option<(&'p str, [&'p
 /// Refuses a new period, the last of `open`, that a neighbour bills too. Returns a warning for each
 /// neighbour that overlaps only with closed periods, which no refusal could take back.
 ///
-/// Only a folder's first closing looks at its siblings, because there may be one for each customer.
+/// One tenant's folder looks at its siblings only at first, because each customer may have one.
 /// A sibling may be of another service. Two siblings of all tenants divide nothing, so one is a
 /// copy or a trial, and gets a warning.
 pub(crate) fn check(
@@ -78,8 +78,10 @@ pub(crate) fn check(
 ) -> Result<Vec<String>, Error> {
     let (closed, new) = open.split_at(open.len() - 1);
     let mut warnings = Vec::new();
+    let with_siblings =
+        manifest.previous.is_none() || matches!(manifest.tenants, Tenants::Prefix(_));
     let (tenants, all) = (&manifest.tenants, Tenants::Prefix(String::new()));
-    for (neighbour, is_sibling) in neighbours(folder, manifest.previous.is_none()) {
+    for (neighbour, is_sibling) in neighbours(folder, with_siblings) {
         let closings = folder::read(&neighbour).unwrap_or_default();
         let Some(last) = closings.last().map(|last| &last.manifest) else {
             continue;

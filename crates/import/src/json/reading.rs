@@ -2,13 +2,15 @@
 //!
 //! Invariant: a row may lack a value or a dimension, but a name that no row has is reported.
 
+use std::borrow::Cow;
+
 use serde_json::value::RawValue;
 
 use super::object::{self, Members, find, members, objects, only_array, paths};
 use super::wanted::missing;
 use crate::options::Role;
 use crate::row_id::Cells;
-use crate::rows::{Rows, SEARCHED_ROWS_MAX};
+use crate::rows::Rows;
 use crate::value::Value;
 use crate::{Event, Problem, ReadError};
 
@@ -24,8 +26,6 @@ pub(super) struct More {
     unseen: Option<Vec<(usize, u64, String)>>,
     /// The field of currencies that no flag selects.
     currency: Option<String>,
-    /// The number of rows that were searched for that field.
-    searched: u8,
 }
 
 impl More {
@@ -65,10 +65,16 @@ impl More {
         (has_none && rows.options.nulls.is_empty()).then(|| Problem::NoField(why(0)))
     }
 
-    /// Notes the row's currency. Listing all fields is slow, so only the first rows are searched.
+    /// Notes the row's currency. Listing all fields is slow, so only rows with the word are searched.
     pub(super) fn note_currency(&mut self, object: &Members<'_>, rows: &mut Rows<'_>) {
-        if self.currency.is_none() && self.searched < SEARCHED_ROWS_MAX {
-            self.searched += 1;
+        let has_word = |text: &[u8]| {
+            text.windows(8)
+                .any(|it| it.eq_ignore_ascii_case(b"currency"))
+        };
+        let is_candidate = |(name, json): &(Cow<'_, [u8]>, &str)| {
+            has_word(name) || json.starts_with('{') && has_word(json.as_bytes())
+        };
+        if self.currency.is_none() && rows.options.meters() > 0 && object.iter().any(is_candidate) {
             let mut names = Vec::from_iter(paths(object).into_iter().map(|(name, _)| name));
             self.currency = rows.currency_column(&names).map(|at| names.swap_remove(at));
         }

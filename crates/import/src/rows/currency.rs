@@ -18,7 +18,10 @@ const BY_METER: &str = "omit --value-column, so that each value of the export co
 /// The letters before `currency` in a name such as `Billing Currency` or `cost.currencyCode`.
 fn qualifier(name: &str) -> Option<String> {
     let letters = letters(name);
-    let before = letters.trim_end_matches("code").strip_suffix("currency")?;
+    let (before, after) = letters.rsplit_once("currency")?;
+    ["", "code", "isocode", "id", "name", "symbol"]
+        .contains(&after)
+        .then_some(())?;
     (!before.ends_with("con")).then(|| before.to_owned())
 }
 
@@ -40,13 +43,15 @@ impl Rows<'_> {
             values
                 .iter()
                 .find(|it| letters(&it.column).starts_with(&letters(parent)))?;
-            // `price_currency` fits `price` best, then the plainest name or that of the bill.
+            // `price_currency` fits `price` best. `payout_currency` is only the last resort.
             let is_its = |column: &str| !before.is_empty() && letters(column).starts_with(&before);
             let is_own = values.iter().any(|it| is_its(&it.column));
-            let length = before.strip_suffix("billing").map_or(before.len(), |_| 1);
-            Some((!self.is_wanted(name), !is_own, length, at))
+            let own_name = before.strip_prefix(&letters(parent)).unwrap_or(&before);
+            let is_other = !is_own && !matches!(own_name, "" | "billing");
+            let fit = (!is_own || own_name.is_empty(), own_name != "billing");
+            Some((is_other, !self.is_wanted(name), fit, at))
         });
-        let (is_unused, .., at) = ranks.min()?;
+        let (_, is_unused, _, at) = ranks.min()?;
         is_unused.then_some(at)
     }
 

@@ -5,6 +5,7 @@
 use headcount_model::BYTE_ORDER_MARK;
 
 use super::Rows;
+use crate::names::is_named;
 use crate::{Format, ReadError, Warning};
 
 /// The columns of `headcount readings --format csv`.
@@ -24,21 +25,21 @@ const CHANGED_EXPORT: &str = "the rows have a meter and a value, but would be ta
     readings, keep the columns of headcount readings, or add --value-column, or to void them \
     --readings. For items, name their ids with --id-column";
 
-fn plain(names: &[String]) -> Vec<&str> {
-    Vec::from_iter((names.iter()).map(|name| name.trim_start_matches(BYTE_ORDER_MARK)))
-}
-
 pub(super) fn lists_readings(names: &[String]) -> bool {
-    plain(names) == EXPORTED_COLUMNS
+    let is_same = |(name, column): (&String, &str)| is_named(name.as_bytes(), column);
+    names.len() == EXPORTED_COLUMNS.len() && names.iter().zip(EXPORTED_COLUMNS).all(is_same)
 }
 
 /// Whether these are the columns of a CSV file from `headcount readings`, `headcount usage --meter`
 /// or the dashboard, in which every text is escaped by [`headcount_model::csv_field`].
 fn is_own_export(names: &[String]) -> bool {
-    let names = plain(names);
+    let plain = names
+        .iter()
+        .map(|name| name.trim_start_matches(BYTE_ORDER_MARK));
+    let (is_list, names) = (lists_readings(names), Vec::from_iter(plain));
     let grouped = names.strip_prefix(&["tenant"]).unwrap_or(&names);
     let grouped = grouped.strip_suffix(&["of"]).unwrap_or(grouped);
-    names == EXPORTED_COLUMNS
+    is_list
         || names == ["tenant", "meter", "of", "value", "from", "to", "readings"]
         || matches!(
             grouped,
@@ -62,8 +63,9 @@ impl Rows<'_> {
             self.take_for_readings();
         }
         self.is_own_export = is_own_export(names) && !is_parquet;
-        let has = |wanted: &str| names.iter().any(|name| name == wanted);
-        let has_no_flag = self.for_readings.is_some() && self.options.time.is_none();
+        let has = |wanted: &str| names.iter().any(|name| is_named(name.as_bytes(), wanted));
+        let has_no_flag =
+            self.for_readings.is_some() && (self.options.time.is_none() || has("revision"));
         if self.options.as_posted() && !is_export {
             Err(ReadError::Line(line, NO_EXPORT.to_owned()))
         } else if has_no_flag && has("meter") && has("value") {

@@ -28,12 +28,12 @@ use crate::quote::shown;
 use crate::source::{Earlier, Source};
 use crate::survey::{Backlog, Context, Survey};
 use crate::time::Times;
-use crate::total::{is_like_id, says_total};
+use crate::total::{is_label, is_like_id, says_total};
 use crate::value::Value;
 use crate::{Detected, Event, Format, Options, Problem, ReadError, Sink, Warning};
 
-/// How many rows are searched for unused times or currencies, which the first rows may lack.
-pub(crate) const SEARCHED_ROWS_MAX: u8 = 10;
+/// How many rows are searched for unused times, which the first rows may lack.
+const SEARCHED_ROWS_MAX: u8 = 10;
 
 /// Validates the rows of one file, and sends the resulting events to the sink.
 pub(crate) struct Rows<'a> {
@@ -316,7 +316,8 @@ impl<'a> Rows<'a> {
     fn is_like_usage(&self, id: &Value<'_>, tenant: Option<&Value<'_>>) -> bool {
         let id = id.filled().filter(|_| !self.options.has_id_from_row());
         let tenant = tenant.and_then(Value::filled);
-        let has_total = id.into_iter().chain(tenant).any(says_total);
+        let is_total = |cell: &[u8]| str::from_utf8(cell).is_ok_and(is_label);
+        let has_total = id.is_some_and(says_total) || tenant.is_some_and(is_total);
         let has_other_names = tenant.is_some() || id.is_none() && self.wanted[0].contains(',');
         self.is_own_export
             || id.is_some_and(is_like_id)

@@ -11,12 +11,14 @@ use headcount_model::Decimal;
 
 use super::Rows;
 use crate::quote::shown;
-use crate::total::{is_near, says_total};
+use crate::total::{SHAPES, is_near, says_total, shape};
 use crate::value::Value;
 use crate::{Event, Format, Problem, ReadError, Warning};
 
 /// The most rows that wait for the end of their table. Earlier ones are judged by the rows so far.
 const WAITING_ROWS_MAX: usize = 100;
+/// More rows than this that lack a time, and have no amount to tell what they are, are no footer.
+const FOOTER_ROWS_MAX: usize = 5;
 /// The most rows of a file that are named when they are left out.
 const NAMED_ROWS_MAX: u8 = 10;
 
@@ -26,8 +28,8 @@ pub(crate) struct Undated {
     /// Its first cell that is not empty.
     pub text: String,
     pub says_total: bool,
-    /// Whether its id is one word, such as `Summe` or `alice`.
-    pub has_word_as_id: bool,
+    /// The [`shape`] of its id, unless that is empty.
+    id_shape: Option<usize>,
     /// One for each meter. There are none if the row is short, or the file has no amounts.
     pub amounts: Vec<Option<Decimal>>,
     /// Why the row is invalid, unless it is left out.
@@ -39,8 +41,10 @@ pub(crate) struct Undated {
 pub(super) struct Table {
     /// From the first dated row to the latest.
     dated_lines: Option<RangeInclusive<u64>>,
-    /// Whether a dated row has an id without a digit, so that a word may be an id too.
-    has_words_as_ids: bool,
+    /// For each [`shape`], whether a dated row has such an id. A footer's is unlike all of them.
+    id_shapes: [bool; SHAPES],
+    /// The judged rows that only their place can show to be footers.
+    footers: usize,
     /// Of the dated rows, for each meter.
     sums: Vec<Decimal>,
     /// Each with its number in a JSON array.
@@ -57,7 +61,7 @@ impl Undated {
         Self {
             line,
             says_total: cells.clone().any(says_total),
-            has_word_as_id: !id.is_empty() && !id.contains(&b' '),
+            id_shape: (!id.is_empty()).then(|| shape(id)),
             text: shown(cells.next().unwrap_or_default()),
             amounts: Vec::new(),
             problem,
@@ -66,7 +70,7 @@ impl Undated {
 
     /// Whether only its place shows that the row is no usage. A footer is outside the dated rows.
     fn needs_edge(&self) -> bool {
-        self.amounts.is_empty() && !self.says_total
+        self.amounts.is_empty()
     }
 
     fn has_amount(&self) -> bool {
@@ -80,21 +84,25 @@ impl Table {
         (self.dated_lines.as_ref()).is_some_and(|lines| lines.contains(&row.line))
     }
 
-    fn leaves_out(&self, row: &Undated, may_have_footers: bool) -> bool {
+    /// Whether a row without amounts is a title or a footer.
+    fn is_footer(&self, row: &Undated) -> bool {
+        let is_unlike_rows = !row.id_shape.is_some_and(|shape| self.id_shapes[shape]);
+        // Without any dated row, a flag may name the wrong column.
+        (row.says_total || is_unlike_rows && self.dated_lines.is_some())
+            && !self.surrounds(row)
+            && self.footers <= FOOTER_ROWS_MAX
+    }
+
+    /// Whether a row has the sums of the dated rows in all meters in which it has an amount.
+    fn is_total(&self, row: &Undated) -> bool {
         let mut matches = (row.amounts.iter().zip(&self.sums))
             .filter_map(|(amount, sum)| Some((amount.filter(|it| *it != Decimal::ZERO)?, *sum)))
             .map(|(amount, sum)| is_near(amount, sum));
-        match (self.dated_lines.is_some(), row.says_total) {
-            (_, true) if !row.has_amount() => true,
-            // Every row lacks its time, as when a flag names the wrong column.
-            (false, _) => false,
+        if row.says_total {
             // The other columns may have averages.
-            (true, true) => matches.any(|is_sum| is_sum),
-            (true, false) if row.needs_edge() => {
-                let is_like_rows = row.has_word_as_id && self.has_words_as_ids;
-                may_have_footers && !self.surrounds(row) && !is_like_rows
-            }
-            (true, false) => matches.all(|is_sum| is_sum),
+            !row.has_amount() || matches.any(|is_sum| is_sum)
+        } else {
+            self.dated_lines.is_some() && matches.all(|is_sum| is_sum)
         }
     }
 }
@@ -111,7 +119,7 @@ impl Rows<'_> {
         let table = &mut self.table;
         let first = (table.dated_lines.as_ref()).map_or(line, |lines| *lines.start());
         table.dated_lines = Some(first..=line);
-        table.has_words_as_ids |= !id.has_digit();
+        table.id_shapes[shape(id.filled().unwrap_or_default())] = true;
         table.sums.resize(amounts.len(), Decimal::ZERO);
         for (sum, amount) in table.sums.iter_mut().zip(amounts) {
             *sum = *sum + amount.unwrap_or_default();
@@ -144,7 +152,13 @@ impl Rows<'_> {
             return Ok(());
         };
         let line = row.line;
-        if !self.table.leaves_out(&row, self.is_text_table()) {
+        self.table.footers += usize::from(row.needs_edge());
+        let is_left_out = if row.needs_edge() {
+            self.is_text_table() && self.table.is_footer(&row)
+        } else {
+            self.table.is_total(&row)
+        };
+        if !is_left_out {
             let problem = &if row.has_amount() {
                 Problem::NoTotal(Box::new(row.problem), row.text)
             } else {

@@ -31,7 +31,7 @@ pub(crate) struct Posted {
 pub(crate) struct Context {
     /// The number of the row in its JSON array.
     pub element: Option<u64>,
-    /// With `--id-from-row`, whether any of its cells has the word `Total`.
+    /// In a table, or with `--id-from-row`: whether any of its cells has the word `Total`.
     pub says_total: bool,
     /// Its cell in a column of currencies that no flag selects.
     pub currency: Vec<u8>,

@@ -225,6 +225,9 @@ impl Header {
         {
             return rows.invalid(line, &problem);
         }
+        if options.meters() > 0 && !options.has_id_from_row() {
+            rows.context.says_total = record.cells().any(says_total);
+        }
         if let Some(at) = self.currency {
             rows.note_currency(&cell(at, Role::Dimension));
         }

@@ -92,22 +92,19 @@ fn a_pipe_waits_from_its_first_doubtful_amount() {
 
 #[test]
 fn a_contradiction_refuses_a_file_and_makes_a_row_of_a_pipe_invalid() {
-    for (amounts, why) in [(
-        "1.5 2,5 3",
-        "\"2,5\" has another decimal separator than \"1.5\" on line 2…--decimal",
-    )] {
-        let content = rows(';', amounts);
-        check_file(
-            &content,
-            WORDS,
-            &["a@t 1.5", &format!("! line 3: value {why}")],
-        );
-        check(
-            &content,
-            WORDS,
-            &["a@t 1.5", &format!("3: value {why}"), "a@t 3"],
-        );
-    }
+    let amounts = "1.5 2,5 3";
+    let why = "\"2,5\" has another decimal separator than \"1.5\" on line 2…--decimal";
+    let content = rows(';', amounts);
+    check_file(
+        &content,
+        WORDS,
+        &["a@t 1.5", &format!("! line 3: value {why}")],
+    );
+    check(
+        &content,
+        WORDS,
+        &["a@t 1.5", &format!("3: value {why}"), "a@t 3"],
+    );
     let told = [
         "a@t 1.5",
         "3: value \"2,5\" of \"n\" does not fit --decimal…",
@@ -153,8 +150,24 @@ fn only_the_billing_currency_of_rows_that_count_is_told() {
     let told = events_of_file(table, "for=t value=cost null=");
     let currencies = Vec::from_iter(told.iter().filter(|event| event.contains(" in ")));
     assert_eq!(currencies, ["2 in $", "4 in EURO"]);
-    let told = events_of_file(table, "for=t value=cost null= by=PricingCurrency");
+    let told = events_of_file(table, "for=t value=cost null= by=BillingCurrency");
     assert!(!told.concat().contains(" in "), "{told:?}");
+}
+
+#[test]
+fn the_column_that_fits_the_amounts_best_has_their_currency() {
+    for (names, words) in [
+        ("payout_currency,currency", "by=payout_currency"),
+        ("currency,BillingCurrency", ""),
+        ("BillingCurrency,cost_currency", ""),
+        ("currency_rate,CurrencyIsoCode", ""),
+    ] {
+        let table = format!("id,cost,{names}\na,1,USD,JPY\n");
+        let told = events_of_file(table, &format!("for=t value=cost {words}"));
+        assert_eq!(told[0], "2 in JPY", "{names}");
+    }
+    let late = "{\"id\":1,\"n\":1}\n".repeat(20) + r#"{"id":2,"n":1,"currency":"JPY"}"#;
+    assert_eq!(events_of_file(late, "for=t value=n")[20], "21 in JPY");
 }
 
 #[test]

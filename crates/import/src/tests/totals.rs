@@ -21,7 +21,6 @@ fn a_row_without_a_time_is_left_out_wherever_it_stands_if_it_has_no_amount_or_th
         ",,,42.51",
         "Exported by the portal,,,",
         ",,note,n/a",
-        "Total,42.5",
     ] {
         for (line, rows) in [
             (2, "_|a,@,,40|b,@,,2.5"),
@@ -68,7 +67,9 @@ fn a_short_row_is_a_footer_only_outside_the_rows_and_if_it_is_no_part_of_one() {
     let outcome = |content: &str| outcome(content, "row");
     let rows = "k,at,x,n\na,1746100800,,1\n";
     assert_eq!(outcome(&format!("{rows}Row_Count,1\nUnit_Count,1")), Ok(1));
+    assert_eq!(outcome(&format!("{rows}Total,1")), Ok(1));
     for rest in [
+        &"b\n".repeat(6),
         "b,1746100800\n",
         "b,17",
         "b\nrest,1746100800,2\n",
@@ -117,6 +118,9 @@ fn among_items_a_footer_lacks_its_tenant_and_is_unlike_the_rows() {
         ("u1,t|Summe,", &["3? Totals", "null"]),
         ("ann,t|Exported by the portal", &["3? Totals", "null"]),
         ("ann,t|bob,", &["3: tenant must not be empty…"]),
+        ("a1@b.c,t|d@b.c,", &["3: tenant must not be empty…"]),
+        ("Order 1,t|Order 2,", &["3: tenant must not be empty…"]),
+        ("u1,t|,TotalEnergies", &["3: id must not be empty…"]),
         ("u1,t|u2,", &["3: tenant must not be empty…"]),
         ("u1,t|,t", &["3: id must not be empty…"]),
         (

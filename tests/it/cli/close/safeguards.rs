@@ -123,6 +123,24 @@ async fn a_first_closing_refuses_what_a_sibling_of_the_same_service_bills() {
     assert_eq!(close(&node, "each/all", ""), (false, true));
     assert_eq!(close(&node, "each/b", " --tenant b"), (true, false));
     assert_eq!(close(&other, "each/staging", " --tenant a"), (true, false));
+    let run = |name: &str, flags| {
+        at(
+            node.url(),
+            &format!("close {}/{name} {flags}", parent.0.path().display()),
+        )
+    };
+    assert_eq!(close(&node, "split/all", ""), (true, false));
+    let june = "--meter cost --from 2025-06-01 --to 2025-07-01";
+    assert!(
+        run("split/a", format!("{june} --tenant a"))
+            .status
+            .success()
+    );
+    assert!(
+        run("split/all", june.into())
+            .stderr
+            .contains("billed twice")
+    );
     assert_eq!(close(&node, "all/books", ""), (true, false));
     assert_eq!(close(&node, "all/trial", ""), (true, true));
 }
