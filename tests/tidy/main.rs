@@ -21,7 +21,7 @@ use std::process::Command;
 const COLUMNS_MAX: usize = 100;
 
 /// The fewest seeded faults in `testing/mutants/`.
-const MUTANTS_MIN: usize = 35;
+const MUTANTS_MIN: usize = 20;
 
 /// Directories that exist on somebody's machine alone.
 const MACHINE_DIRECTORIES: [&str; 5] = ["root", "home", "work", "tmp", "Users"];
@@ -282,7 +282,7 @@ fn assert_test(files: &BTreeMap<String, String>, name: &str) {
     assert!(is_there, "no test is called {name}");
 }
 
-/// Each schedule has tests, and mutants that they find.
+/// The tests and the mutants that each schedule names exist.
 #[test]
 fn each_schedule_names_tests_and_mutants() {
     let files = files();

@@ -1,5 +1,5 @@
 //! `cargo xtask mutants`: seeds the faults of `testing/mutants/` in a copy of the code, one at a
-//! time, and checks that the test or the simulator that each patch names finds it.
+//! time, and checks that the simulator finds each.
 //!
 //! Invariant: a mutant counts as killed only if its killer fails with it and passes without it.
 
@@ -18,7 +18,7 @@ use clap::Args;
 use crate::checklist::{self, Checklist, Entry, Outcome, Subject};
 use crate::workspace::{Workspace, run as run_command};
 use patch::{Killer, Mutant};
-use report::{FIRST_SEED, Fate, Finder, Judged};
+use report::{FIRST_SEED, Fate, Judged};
 use scratch::Scratch;
 
 /// Timeout of a build, and of a killer.
@@ -77,7 +77,7 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
             checklist.advice(&waiting)
         )),
         (alive, _) => Err(format!(
-            "not found: {alive}; write a test that finds each, or remove those that change nothing \
+            "not found: {alive}; extend the simulator to find each, or remove those that change nothing \
              that anybody can observe. The logs are in {}",
             bench.directory.display()
         )),
@@ -151,8 +151,7 @@ impl Bench {
         let mut passes = BTreeMap::new();
         for judged in &mut all {
             let options = match judged.fate {
-                Fate::Killed(Finder::Test(_)) => Vec::new(),
-                Fate::Killed(Finder::Seed(seed)) => simulation(1, seed),
+                Fate::Killed(seed) => simulation(1, seed),
                 Fate::Survived | Fate::Undecided(_) => continue,
             };
             let (mutant, begun) = (&judged.mutant, Instant::now());
@@ -185,15 +184,12 @@ impl Bench {
     }
 
     fn fate(&self, name: &str, killer: &Killer) -> Result<Fate, String> {
-        let options = match killer {
-            Killer::Test(_) => Vec::new(),
-            Killer::Simulator(seeds, _) => simulation(*seeds, FIRST_SEED),
-        };
+        let options = simulation(killer.seeds, FIRST_SEED);
         if self.logged(name, self.cargo(killer).args(options)).is_ok() {
             return Ok(Fate::Survived);
         }
         let log = fs::read(self.log(name)).map_err(|why| format!("can't read a log: {why}"))?;
-        let found = report::finder(killer, &String::from_utf8_lossy(&log));
+        let found = report::failed_seed(&String::from_utf8_lossy(&log));
         Ok(found.map_or(
             Fate::Undecided("its killer fails without a verdict".into()),
             Fate::Killed,
@@ -207,12 +203,7 @@ impl Bench {
     }
 
     fn build(&self, name: &str, killer: &Killer) -> Result<(), String> {
-        let mut cargo = self.cargo(killer);
-        match killer {
-            Killer::Test(_) => cargo.arg("--no-run"),
-            Killer::Simulator(..) => cargo.args(["--seeds", "0"]),
-        };
-        self.logged(name, &mut cargo)
+        self.logged(name, self.cargo(killer).args(["--seeds", "0"]))
     }
 
     /// The command that builds and runs a killer in the copy.
@@ -224,22 +215,13 @@ impl Bench {
         cargo.envs(
             ["DEV", "RELEASE"].map(|profile| (format!("CARGO_PROFILE_{profile}_LTO"), "off")),
         );
-        // Shrinking a failed case can take minutes, and only the failure counts.
-        cargo.env("PROPTEST_MAX_SHRINK_ITERS", "0");
-        match killer {
-            Killer::Test(arguments) => cargo
-                .args(["test", "--locked", "--target-dir"])
-                .arg(&self.target)
-                .args(arguments)
-                .current_dir(&self.scratch.tree),
-            // Its directory has the compiler's flags that it needs.
-            Killer::Simulator(_, options) => cargo
-                .args(["run", "--release", "--locked", "--target-dir"])
-                .arg(self.target.join("simulator"))
-                .arg("--")
-                .args(options)
-                .current_dir(self.scratch.tree.join("testing/simulator")),
-        };
+        // Its directory has the compiler's flags that it needs.
+        cargo
+            .args(["run", "--release", "--locked", "--target-dir"])
+            .arg(self.target.join("simulator"))
+            .arg("--")
+            .args(&killer.options)
+            .current_dir(self.scratch.tree.join("testing/simulator"));
         cargo
     }
 

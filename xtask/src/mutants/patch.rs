@@ -11,13 +11,11 @@ pub const DIRECTORY: &str = "testing/mutants";
 /// Number of seeds within which the simulator must find a fault, unless the patch states another.
 const SEEDS: u64 = 2_000;
 
-/// What must find the fault.
+/// The simulation that must find the fault.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Killer {
-    /// `cargo test` with these arguments.
-    Test(Vec<String>),
-    /// The simulator, with this number of seeds and these further options.
-    Simulator(u64, Vec<String>),
+pub struct Killer {
+    pub seeds: u64,
+    pub options: Vec<String>,
 }
 
 /// A seeded fault.
@@ -35,16 +33,8 @@ pub struct Mutant {
 
 impl Mutant {
     /// Whether a change to this file calls for another run: the patch, a crate that it changes, or
-    /// the code of its killer.
+    /// the simulator.
     pub fn is_touched_by(&self, path: &str) -> bool {
-        let of_killer = match &self.killer {
-            Killer::Simulator(..) => Some("testing/simulator/".to_owned()),
-            Killer::Test(arguments) => arguments.windows(2).find_map(|pair| match &*pair[0] {
-                "--test" => Some(format!("tests/{}", pair[1])),
-                "--package" => Some(pair[1].replace("headcount-", "crates/") + "/"),
-                _ => None,
-            }),
-        };
         let crates = self.files.iter().map(|file| {
             let directory = file
                 .split_once("/src/")
@@ -52,13 +42,13 @@ impl Mutant {
             format!("{directory}/")
         });
         let patch = format!("{DIRECTORY}/{}.patch", self.name);
-        let mut prefixes = crates.chain(of_killer).chain([patch]);
+        let mut prefixes = crates.chain([patch, "testing/simulator/".to_owned()]);
         prefixes.any(|prefix| path.starts_with(&prefix))
     }
 }
 
-/// Reads all mutants, or those with these names. Mutants that change the same files and have the
-/// same kind of killer follow each other, so that less is built again.
+/// Reads all mutants, or those with these names. Mutants that change the same files follow each
+/// other, so that less is built again.
 ///
 /// # Errors
 /// There is no such mutant, or a patch has no valid header.
@@ -79,7 +69,7 @@ pub fn read(root: &Path, names: &[String]) -> Result<Vec<Mutant>, String> {
             let parsed = parse(name, &text);
             let wrong = format!(
                 "{DIRECTORY}/{name}.patch: begin with the fault, then `Breaks: …`, then `Killer: \
-                 sim [SEEDS [OPTIONS]]` or `Killer: test ARGUMENTS`"
+                 sim [SEEDS [OPTIONS]]`"
             );
             mutants.push(parsed.ok_or(wrong)?);
         }
@@ -90,14 +80,7 @@ pub fn read(root: &Path, names: &[String]) -> Result<Vec<Mutant>, String> {
     {
         return Err(format!("there is no {DIRECTORY}/{missing}.patch"));
     }
-    let is_simulated = |mutant: &Mutant| matches!(mutant.killer, Killer::Simulator(..));
-    mutants.sort_by_cached_key(|mutant| {
-        (
-            is_simulated(mutant),
-            mutant.files.clone(),
-            mutant.name.clone(),
-        )
-    });
+    mutants.sort_by_cached_key(|mutant| (mutant.files.clone(), mutant.name.clone()));
     Ok(mutants)
 }
 
@@ -105,16 +88,15 @@ fn parse(name: &str, text: &str) -> Option<Mutant> {
     let mut lines = text.lines();
     let fault = lines.next().filter(|line| !line.is_empty())?;
     let breaks = lines.next()?.strip_prefix("Breaks: ")?;
-    let mut killer = lines.next()?.strip_prefix("Killer: ")?.split_whitespace();
-    let killer = match killer.next()? {
-        "sim" => Killer::Simulator(
-            killer
-                .next()
-                .map_or(Some(SEEDS), |seeds| seeds.parse().ok())?,
-            killer.map(str::to_owned).collect(),
-        ),
-        "test" => Killer::Test(killer.map(str::to_owned).collect()),
-        _ => return None,
+    let mut words = lines
+        .next()?
+        .strip_prefix("Killer: sim")?
+        .split_whitespace();
+    let killer = Killer {
+        seeds: words
+            .next()
+            .map_or(Some(SEEDS), |seeds| seeds.parse().ok())?,
+        options: words.map(str::to_owned).collect(),
     };
     let files = lines.filter_map(|line| line.strip_prefix("+++ b/"));
     Some(Mutant {
@@ -132,47 +114,41 @@ mod tests {
 
     #[test]
     fn a_header_names_fault_promise_and_killer() {
-        let text = "It is wrong.\nBreaks: a promise.\nKiller: test --lib a\n\n+++ b/src/a.rs\n";
+        let text = "It is wrong.\nBreaks: a promise.\nKiller: sim 9 --events\n\n+++ b/src/a.rs\n";
         let mutant = Mutant {
             name: "a".into(),
             fault: "It is wrong.".into(),
             breaks: "a promise.".into(),
-            killer: Killer::Test(vec!["--lib".into(), "a".into()]),
+            killer: Killer {
+                seeds: 9,
+                options: vec!["--events".into()],
+            },
             files: vec!["src/a.rs".into()],
         };
         assert_eq!(parse("a", text), Some(mutant));
-        let killer = |killer: &str| {
-            let text = text.replace("test --lib a", killer);
-            parse("a", &text).map(|mutant| mutant.killer)
+        let seeds = |killer: &str| {
+            let text = text.replace("sim 9 --events", killer);
+            parse("a", &text).map(|mutant| mutant.killer.seeds)
         };
-        assert_eq!(killer("sim"), Some(Killer::Simulator(SEEDS, vec![])));
-        assert_eq!(killer("sim 9"), Some(Killer::Simulator(9, vec![])));
-        let with_events = Killer::Simulator(9, vec!["--events".into()]);
-        assert_eq!(killer("sim 9 --events"), Some(with_events));
-        assert_eq!(killer("sim many"), None);
-        assert_eq!(killer("nobody"), None);
+        assert_eq!(seeds("sim"), Some(SEEDS));
+        assert_eq!(seeds("sim many"), None);
+        assert_eq!(seeds("test --lib a"), None);
         assert_eq!(parse("a", &text.replace("Breaks: ", "")), None);
     }
 
     #[test]
-    fn a_mutant_is_touched_by_its_patch_its_crate_and_its_killer() {
-        for (killer, of_killer) in [
-            ("sim", "testing/simulator/src/main.rs"),
-            ("test --test it a", "tests/it/main.rs"),
-            ("test --package headcount-rpc --lib", "crates/rpc/src/a.rs"),
+    fn a_mutant_is_touched_by_its_patch_its_crate_and_the_simulator() {
+        let text = "A.\nBreaks: b.\nKiller: sim\n+++ b/crates/log/src/a/b.rs";
+        let mutant = parse("a", text).expect("valid");
+        for path in [
+            "testing/mutants/a.patch",
+            "crates/log/tests/c.rs",
+            "testing/simulator/src/main.rs",
         ] {
-            let text = format!("A.\nBreaks: b.\nKiller: {killer}\n+++ b/crates/log/src/a/b.rs");
-            let mutant = parse("a", &text).expect("valid");
-            for path in [
-                "testing/mutants/a.patch",
-                "crates/log/tests/c.rs",
-                of_killer,
-            ] {
-                assert!(mutant.is_touched_by(path), "{killer}: {path}");
-            }
-            for path in ["testing/mutants/b.patch", "crates/rpc-client/src/a.rs"] {
-                assert!(!mutant.is_touched_by(path), "{killer}: {path}");
-            }
+            assert!(mutant.is_touched_by(path), "{path}");
+        }
+        for path in ["testing/mutants/b.patch", "crates/rpc-client/src/a.rs"] {
+            assert!(!mutant.is_touched_by(path), "{path}");
         }
     }
 }

@@ -1,27 +1,19 @@
-//! What became of the mutants: read from the output of their killers.
+//! What became of the mutants: read from the simulator's output.
 //!
-//! Invariant: it is pure. A run that failed without naming a test or a seed killed nothing.
+//! Invariant: a run that failed without naming a seed killed nothing.
 
 use std::time::Duration;
 
-use super::patch::{Killer, Mutant};
+use super::patch::Mutant;
 
 /// The first seed of each simulation.
 pub const FIRST_SEED: u64 = 1;
 
-/// Who found a fault.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Finder {
-    /// The test of this name.
-    Test(String),
-    /// The simulator, with this seed.
-    Seed(u64),
-}
-
 /// What became of a mutant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fate {
-    Killed(Finder),
+    /// The simulator found it with this seed.
+    Killed(u64),
     Survived,
     /// It could not be built or run, for this reason.
     Undecided(String),
@@ -36,30 +28,20 @@ pub struct Judged {
     pub duration: Duration,
 }
 
-/// Who found the fault, according to the output of a killer that failed.
-pub fn finder(killer: &Killer, output: &str) -> Option<Finder> {
-    match killer {
-        Killer::Test(_) => output.lines().find_map(|line| {
-            let name = line.strip_prefix("test ")?.strip_suffix("FAILED")?;
-            let name = name.trim_end_matches([' ', '.']);
-            // A test that must panic states that between its name and the result.
-            let name = name.split(" - ").next().unwrap_or(name);
-            Some(Finder::Test(name.to_owned()))
-        }),
-        Killer::Simulator(..) => output.lines().find_map(|line| {
-            let mut words = line.strip_prefix("seed ")?.split(' ');
-            let seed = words.next()?.parse().ok()?;
-            let is_failure = words.next().is_some_and(|word| word != "holds");
-            is_failure.then_some(Finder::Seed(seed))
-        }),
-    }
+/// The first seed that has failed, according to the simulator's output.
+pub fn failed_seed(output: &str) -> Option<u64> {
+    output.lines().find_map(|line| {
+        let mut words = line.strip_prefix("seed ")?.split(' ');
+        let seed = words.next()?.parse().ok()?;
+        let is_failure = words.next().is_some_and(|word| word != "holds");
+        is_failure.then_some(seed)
+    })
 }
 
 /// Who found a mutant, or why nobody did.
 pub fn details(fate: &Fate) -> String {
     match fate {
-        Fate::Killed(Finder::Test(name)) => format!("`{name}`"),
-        Fate::Killed(Finder::Seed(seed)) => format!("the simulator's seed {seed}"),
+        Fate::Killed(seed) => format!("the simulator's seed {seed}"),
         Fate::Survived => "(its killer passes)".to_owned(),
         Fate::Undecided(why) => format!("({why})"),
     }
@@ -70,21 +52,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_named_test_or_seed_kills() {
-        let test = Killer::Test(Vec::new());
-        let failed = "running 2 tests\ntest a::b ... ok\ntest a::c ... FAILED\n";
-        assert_eq!(finder(&test, failed), Some(Finder::Test("a::c".into())));
-        let panics = "test a::d - should panic ... FAILED\n";
-        assert_eq!(finder(&test, panics), Some(Finder::Test("a::d".into())));
-        assert_eq!(
-            finder(&test, "error: could not compile\ntest a ... ok"),
-            None
-        );
-        let simulator = Killer::Simulator(9, vec![]);
+    fn only_a_named_seed_kills() {
         let failed = "seeds 1 to 9\n  0.1 seed 3: 2 coordinators\nseed 4 fails: it is wrong\n";
-        assert_eq!(finder(&simulator, failed), Some(Finder::Seed(4)));
-        let differs = "seed 50 does not repeat: None";
-        assert_eq!(finder(&simulator, differs), Some(Finder::Seed(50)));
-        assert_eq!(finder(&simulator, "seeds 1 to 9\n9 seeds hold"), None);
+        assert_eq!(failed_seed(failed), Some(4));
+        assert_eq!(failed_seed("seed 50 does not repeat: None"), Some(50));
+        assert_eq!(failed_seed("seeds 1 to 9\n9 seeds hold"), None);
     }
 }
