@@ -42,7 +42,8 @@ pub fn all(meter: &mut Meter) {
 
 fn bodies(meter: &mut Meter) {
     let items = |format, body: &[u8]| {
-        let (kind, encoding) = (headcount_model::PostKind::Items, Encoding::Plain(format));
+        let kind = headcount_model::PostKind::Items;
+        let encoding = Encoding::Plain(format);
         let spec = BodySpec::new(kind, encoding, ITEMS as usize);
         headcount_parse::parse(&spec, body, 0, Invalid::RefusesAll.into())
     };
@@ -53,7 +54,8 @@ fn bodies(meter: &mut Meter) {
         }
     };
     meter.case("parse_item_100_times", 100, || &one, parse);
-    let (array, ndjson) = (fixtures::array(), fixtures::ndjson());
+    let array = fixtures::array();
+    let ndjson = fixtures::ndjson();
     let parse = |body: &mut &Vec<u8>| items(Format::Json, body).expect("items");
     meter.case("parse_array_1000", ITEMS, || &array, parse);
     let parse = |body: &mut &Vec<u8>| items(Format::Ndjson, body).expect("items");
@@ -103,7 +105,8 @@ fn store(meter: &mut Meter) {
         }
     });
     let store = || fixtures::disk_store(SMALL_MEMORY_BYTES, RUNS_ITEMS);
-    let (new, duplicates) = ("insert_new_3000", "insert_duplicates_3000");
+    let new = "insert_new_3000";
+    let duplicates = "insert_duplicates_3000";
     for (name, first) in [(new, RUNS_ITEMS), (duplicates, 0)] {
         let batches = series(first, 3);
         meter.case(name, 3 * ITEMS, store, |disk| {
@@ -157,7 +160,8 @@ fn commit(disk: &mut Disk) {
 pub fn waiting(meter: &mut Meter) {
     let disk = LazyCell::new(|| fixtures::disk_store(SMALL_MEMORY_BYTES, RUNS_ITEMS));
     // The keys of the first memtable are in the oldest run, which is queried last.
-    let (absent, present) = ("look_up_absent_1000", "look_up_present_1000");
+    let absent = "look_up_absent_1000";
+    let present = "look_up_present_1000";
     for (name, first) in [(absent, RUNS_ITEMS), (present, 0)] {
         let key = |item| (fixtures::tenant(item), ItemHash::of_id(&fixtures::id(item)));
         let keys: Vec<_> = (first..first + ITEMS).map(key).collect();
@@ -236,7 +240,8 @@ fn access(meter: &mut Meter) {
 
 fn asker_and_node() -> (Asker, Verifier) {
     let secret = ClusterSecret::new("the-cluster-secret").expect("a secret");
-    let (asker, node) = (Asker::new(secret.clone(), 1), Verifier::new(secret, 7));
+    let asker = Asker::new(secret.clone(), 1);
+    let node = Verifier::new(secret, 7);
     assert!(asker.learn(node.challenge().as_bytes(), 1));
     (asker, node)
 }

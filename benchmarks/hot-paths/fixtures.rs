@@ -37,7 +37,8 @@ pub fn tenant(number: u32) -> TenantName {
 
 /// The item `number` as JSON.
 pub fn item_json(number: u32) -> String {
-    let (id, tenant) = (id(number), tenant(number));
+    let id = id(number);
+    let tenant = tenant(number);
     format!(r#"{{"id":"{id}","tenant":"{}"}}"#, tenant.as_str())
 }
 

@@ -206,11 +206,14 @@ pub(super) async fn post(
     mut size: usize,
 ) -> Result<Option<u64>, Stop> {
     // The items before `doubted` were in an attempt whose outcome is unknown.
-    let (mut accepted, mut doubted, mut new) = (0, 0, Some(0_u64));
+    let mut accepted = 0;
+    let mut doubted = 0;
+    let mut new = Some(0_u64);
     let mut retry = service.retry();
     while let Some(part) = items[accepted..].chunks(size).next() {
         let lines = part.iter().map(|item| item.to_string() + "\n");
-        let (body, sent) = (Bytes::from(lines.collect::<String>()), part.len() as u64);
+        let body = Bytes::from(lines.collect::<String>());
+        let sent = part.len() as u64;
         let (error, may_count) = match service.api.post(target, body, false).await {
             Ok(posted) if posted.accepted == sent => {
                 // If a failed attempt counted the ids, its retry reports them as known.

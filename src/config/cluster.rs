@@ -113,7 +113,8 @@ impl BrokerArgs {
 
     /// A source that rereads the URL and CA files on each use. URLs given directly never change.
     pub(crate) fn access(&self) -> AccessSource {
-        let (urls, url_file) = (self.amqp_url.concat(), self.amqp_url_file.path.clone());
+        let urls = self.amqp_url.concat();
+        let url_file = self.amqp_url_file.path.clone();
         let ca_file = self.amqp_ca_file.path.clone();
         AccessSource::new(move || {
             let read = values::url_file(&url_file);

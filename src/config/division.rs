@@ -275,7 +275,8 @@ impl DivisionArgs {
     /// # Errors
     /// The settings differ. The message gives the cluster's settings.
     pub(crate) fn agrees_with(&self, cluster: &Division) -> Result<(), String> {
-        let (own, theirs) = (self.whole(), &cluster.counters);
+        let own = self.whole();
+        let theirs = &cluster.counters;
         let agrees = (own.partitioning, own.replicas, own.placement)
             == (cluster.partitioning, cluster.replicas, cluster.placement)
             && (own.counters.continues(theirs) || theirs.continues(&own.counters));
@@ -342,7 +343,8 @@ impl DivisionArgs {
                 .counters_file()
                 .map_or(Ok(()), |_| invalid("counters-file", fault));
         }
-        let (counters, holders) = (self.counters().present(), self.whole().holders());
+        let counters = self.counters().present();
+        let holders = self.whole().holders();
         let holds = |counter| {
             holders
                 .iter()

@@ -27,7 +27,8 @@ pub(super) fn mistake(line: &str) -> Option<&'static str> {
         let has_other_separator = parts.iter().any(|part| names_several(part));
         return has_other_separator.then_some(OTHER_SEPARATOR);
     };
-    let (before, after) = (parts[bare], &parts[bare + 1..]);
+    let before = parts[bare];
+    let after = &parts[bare + 1..];
     let mut rest_of_url = after.iter().take_while(|part| !has_scheme(part));
     let is_in_login = !before.contains('@') && rest_of_url.any(|part| part.contains('@'));
     Some(if is_in_login {

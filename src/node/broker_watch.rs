@@ -77,7 +77,8 @@ impl BrokerWatch {
             .map(|counter| self.amqp.queues(counter))
             .collect();
         let vhost = &self.amqp.vhost().to_owned();
-        let (mut all, lock) = (queues.concat(), spend_lock_to_watch(&self.amqp));
+        let mut all = queues.concat();
+        let lock = spend_lock_to_watch(&self.amqp);
         all.extend(lock.clone());
         let looked = self.client.look(vhost, &all).await;
         let placement = match looked {

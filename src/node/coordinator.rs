@@ -50,7 +50,8 @@ pub(crate) async fn coordinator(
     let file = config.api.keys.keys_file.clone().map(KeyFile::new);
     let keys = open_keys(&config.api, file, &address, &supervisor)?;
     if keys.are_needed() && config.cluster.secret.cluster_secret_file.is_none() {
-        let (key, detail) = ("keys-file", KEYS_NEED_A_SECRET.to_owned());
+        let key = "keys-file";
+        let detail = KEYS_NEED_A_SECRET.to_owned();
         return Err(NodeError::Setting { key, detail });
     }
     let amqp = amqp_options(&config.cluster, &supervisor);
@@ -58,7 +59,8 @@ pub(crate) async fn coordinator(
         return end(&supervisor, None);
     };
     let (division, changes) = divided?;
-    let (parts, epoch) = (partitions(&division.whole(), &amqp.prefix), new_epoch()?);
+    let parts = partitions(&division.whole(), &amqp.prefix);
+    let epoch = new_epoch()?;
     let url = config.common.tls.url_at(&address);
     let mut nodes = start_all(&config, &parts, url, &amqp, epoch, &supervisor)?;
     let coordinator = partitioned(nodes.iter().map(|node| node.coordinator.clone()).collect())?;
@@ -106,7 +108,8 @@ fn app(
     metrics: Box<dyn Fn() -> String + Send + Sync>,
     keys: &Keys,
 ) -> Result<App, NodeError> {
-    let (secret, health) = (amqp.secret.clone(), amqp.health.clone());
+    let secret = amqp.secret.clone();
+    let health = amqp.health.clone();
     let forwarder = SpendClient::new(secret.clone(), config.cluster.tls_ca_file.as_deref())?;
     let notifier = ErasureClient::new(secret.clone(), config.cluster.tls_ca_file.as_deref())?;
     let backups = Backups::of_cluster(coordinator.clone(), secret.clone());

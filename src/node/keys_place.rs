@@ -93,7 +93,8 @@ pub(crate) fn keys_file(args: &KeysPlaceArgs) -> Result<KeyFile, KeysPlaceError>
 /// # Errors
 /// Also if nothing shows that the default directory is the one that is meant.
 pub(crate) fn keys_file_to_change(args: &KeysPlaceArgs) -> Result<KeyFile, KeysPlaceError> {
-    let (file, dir) = (keys_file(args)?, Path::new(DEFAULT_DATA_DIR));
+    let file = keys_file(args)?;
+    let dir = Path::new(DEFAULT_DATA_DIR);
     let is_named = args.keys.keys_file.is_some() || args.data_dir.is_some();
     let is_in_use = |dir: PathBuf| matches!(ReadOnlyDir::open(&dir), Err(StoreError::InUse { .. }));
     let mut stores = [dir.to_owned()].into_iter().chain(part_dirs(dir));
@@ -134,7 +135,8 @@ fn used_inside(dir: &Path) -> Option<PathBuf> {
 fn used_namesake(dir: &Path) -> Option<PathBuf> {
     let dir = std::path::absolute(dir).ok()?;
     let missing = dir.ancestors().take_while(|path| !path.exists()).last()?;
-    let (name, below) = (missing.file_name()?, dir.strip_prefix(missing).ok()?);
+    let name = missing.file_name()?;
+    let below = dir.strip_prefix(missing).ok()?;
     entries(missing.parent()?)
         .filter(|entry| entry.file_name().is_some_and(|other| is_slip(name, other)))
         .map(|entry| {
@@ -156,7 +158,8 @@ fn is_slip(one: &OsStr, other: &OsStr) -> bool {
             _ => name.trim_end_matches(|letter: char| letter.is_ascii_digit()),
         }
     }
-    let (one, other) = (one.to_string_lossy(), other.to_string_lossy());
+    let one = one.to_string_lossy();
+    let other = other.to_string_lossy();
     strsim::damerau_levenshtein(&one, &other) == 1 && stem(&one) != stem(&other)
 }
 

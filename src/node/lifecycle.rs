@@ -93,7 +93,8 @@ impl Server {
         if !is_converted_at_start(data_dir) && !parts.iter().any(|dir| is_converted_at_start(dir)) {
             return open();
         }
-        let (runtime, Endpoints { all, probes, .. }) = (Handle::current(), &self.endpoints);
+        let runtime = Handle::current();
+        let Endpoints { all, probes, .. } = &self.endpoints;
         let (opening, opened) = oneshot::channel::<()>();
         let opened = opened.map(drop).shared();
         let answer = async {

@@ -80,7 +80,8 @@ pub(super) fn start_all(
 /// Opens the stores of all partitions, in their order.
 fn open_all(config: &ServeArgs, dirs: &[PathBuf]) -> Result<Vec<DiskStore>, NodeError> {
     let (there, missing): (Vec<_>, Vec<_>) = (0..).zip(dirs).partition(|(_, dir)| is_data_dir(dir));
-    let (mut stores, mut has_items) = (BTreeMap::<usize, _>::new(), false);
+    let mut stores = BTreeMap::<usize, _>::new();
+    let mut has_items = false;
     for (number, dir) in there.into_iter().chain(missing) {
         // All stores are created before the first post, so none may be missing once items exist.
         if has_items {

@@ -74,7 +74,8 @@ pub(crate) async fn serve(
     let took_ms = started.elapsed().as_millis() as u64;
     tracing::info!(took_ms, "coordinator started");
 
-    let (secret, described) = (config.secret.cluster_secret_file, coordinator.clone());
+    let secret = config.secret.cluster_secret_file;
+    let described = coordinator.clone();
     let service = watch::Sender::new(union(origins.iter().map(|(_, origin)| &origin.service)));
     stores.describe(move || BackupPlan {
         reopenings: Some(described.reopenings()),
@@ -134,16 +135,15 @@ fn keys_of(
 
 /// Whether a backup must record keys. The first key counts even before the service has read it.
 fn needs_keys(data_dir: &Path, keys: &Keys) -> impl Fn() -> bool + Send + Sync + use<> {
-    let (keys, file) = (keys.clone(), data_dir.join(KEYS_FILE));
+    let keys = keys.clone();
+    let file = data_dir.join(KEYS_FILE);
     move || keys.are_needed() || file.exists()
 }
 
 /// Records where the keys are. A failure only warns, because the service must start on a full disk.
 fn note_keys(config: &ServeArgs, keys: &Keys) {
-    let (dir, file) = (
-        &config.store.dir,
-        config.api.keys.file_of(&config.store.dir),
-    );
+    let dir = &config.store.dir;
+    let file = config.api.keys.file_of(&config.store.dir);
     if keys.are_needed()
         && let Err(error) = note_start(&dir.data_dir, file.path())
     {
@@ -168,8 +168,10 @@ type Origins = Vec<(String, Origin)>;
 fn apart(
     parts: Vec<(LocalPartition, Origin)>,
 ) -> (Vec<Coordinator>, Vec<RunningCounter>, BackupStores, Origins) {
-    let (mut coordinators, mut counters) = (Vec::new(), Vec::new());
-    let (mut stores, mut origins) = (Vec::new(), Vec::new());
+    let mut coordinators = Vec::new();
+    let mut counters = Vec::new();
+    let mut stores = Vec::new();
+    let mut origins = Vec::new();
     for (part, origin) in parts {
         origins.push((part.backups.counter.clone(), origin));
         coordinators.push(part.coordinator);

@@ -35,7 +35,8 @@ fn batch(sequence: u64) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_is_bounded_in_bytes_over_lost_connections() {
     let mut cluster = Cluster::start(Setup::new().counters(&["c1"]).many_cores()).await;
-    let (broker, vhost) = (cluster.broker.clone(), cluster.vhost.clone());
+    let broker = cluster.broker.clone();
+    let vhost = cluster.vhost.clone();
     let client = amqp::Client::connect(broker.node(0).port(), vhost.name(), USER, PASSWORD);
     let mut client = client.expect("connected");
     let mut publish = |sequence| {

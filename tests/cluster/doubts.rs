@@ -75,7 +75,8 @@ async fn reads_leave_nothing_in_the_queue_of_a_counter_that_is_down() {
     cluster.counter("c1").process.kill();
     status(&mut cluster, &["c1 reason"], false);
     let depth = |cluster: &Cluster| {
-        let (node, queue) = (cluster.broker.node(0), Cluster::queue("c1"));
+        let node = cluster.broker.node(0);
+        let queue = Cluster::queue("c1");
         cluster.vhost.ready(node, &queue).expect("a queue")
     };
     let before = depth(&cluster);

@@ -49,7 +49,8 @@ async fn events_and_readings_survive_a_kill_and_a_lost_disk_in_partitions() {
     cluster.coordinator(0).process.restart();
     load.flows().await;
     // The load goes on to correct, move and void the readings of the first closing.
-    let (books, to) = (TempDir::new().expect("made"), ORIGIN_S + 3 * QUARTER_S);
+    let books = TempDir::new().expect("made");
+    let to = ORIGIN_S + 3 * QUARTER_S;
     let flags = format!(
         "--meter a --ignore-other-meters --by model --from {ORIGIN_S} --to {}",
         ORIGIN_S + 1
@@ -74,10 +75,8 @@ async fn events_and_readings_survive_a_kill_and_a_lost_disk_in_partitions() {
 
 /// A cluster's responses do not say what became of a reading.
 fn a_load_compares_a_sample(cluster: &mut Cluster) {
-    let (dir, url) = (
-        TempDir::new().expect("made"),
-        cluster.coordinator(0).process.url(),
-    );
+    let dir = TempDir::new().expect("made");
+    let url = cluster.coordinator(0).process.url();
     let path = dir.path().join("a.csv");
     let flags = format!("--url {url} --tenant loaded --value-column cost");
     for (cost, told) in [(1, "rows, all count"), (2, "2 rows: 1 conflicting")] {
@@ -91,7 +90,8 @@ fn a_load_compares_a_sample(cluster: &mut Cluster) {
 
 /// Closes a period. Returns the sum of all that it bills.
 fn close(cluster: &mut Cluster, books: &Path, flags: &str) -> i64 {
-    let (books, url) = (books.display(), cluster.coordinator(0).process.url());
+    let books = books.display();
+    let url = cluster.coordinator(0).process.url();
     let command = format!("close {books} --url {url} --json --retry-for-s 2min {flags}");
     let ran = run(&Vec::from_iter(command.split(' ')));
     assert!(ran.status.success(), "{}", ran.stderr);

@@ -98,10 +98,8 @@ async fn a_purged_backlog_is_noticed_after_its_coordinator_has_restarted() {
 async fn a_purged_backlog_is_noticed_by_another_coordinator() {
     let mut cluster = with_backlog(2).await;
     for name in NAMES {
-        let (node, queue) = (
-            cluster.broker.node(0),
-            format!("headcount.generation.{name}"),
-        );
+        let node = cluster.broker.node(0);
+        let queue = format!("headcount.generation.{name}");
         wait::until("a sentinel beside the generation", async || {
             let ready = cluster.vhost.ready(node, &queue)?;
             (ready >= 2).ok_or(format!("{ready} messages"))
@@ -130,7 +128,8 @@ async fn a_backlog_that_outlives_its_coordinator_is_no_loss() {
 }
 
 fn back_up(cluster: &mut Cluster, counter: &str) -> Ran {
-    let (url, secret) = (cluster.counter(counter).process.url(), cluster.secret());
+    let url = cluster.counter(counter).process.url();
+    let secret = cluster.secret();
     let to = cluster.data_dir("backup").display().to_string();
     let source = ["--url", &url, "--cluster-secret-file", &secret];
     run(&[&["backup", "--json", "--to", &to], &source[..]].concat())

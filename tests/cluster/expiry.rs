@@ -78,7 +78,8 @@ async fn wait_for_horizon(cluster: &mut Cluster, prefix: &str) {
 async fn an_absent_a_wiped_and_a_restored_counter_agree_and_keep_no_old_text() {
     let names @ [absent, wiped, restored] = ["c1", "c2", "c3"];
     let mut cluster = Cluster::start(Setup::new().partitions(2, 3).patient()).await;
-    let (url, secret) = (cluster.coordinator(0).process.url(), cluster.secret());
+    let url = cluster.coordinator(0).process.url();
+    let secret = cluster.secret();
     let found = |cluster: &Cluster, name| texts_in(&cluster.data_dir(name), &TEXTS);
     send(&mut cluster, "/readings", Some(old_and_kept()), 200).await;
     let earlier = backup(&url, &["--cluster-secret-file", &secret]);

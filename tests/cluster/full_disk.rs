@@ -137,7 +137,8 @@ async fn a_full_counter_starts_over_from_a_peer_that_has_erased() {
     post_until_c1_has_a_problem(&mut cluster, &mut posted).await;
     cluster.post_surely(0, &items("keep", 100, 10)).await;
 
-    let (url, secret) = (cluster.coordinator(0).process.url(), cluster.secret());
+    let url = cluster.coordinator(0).process.url();
+    let secret = cluster.secret();
     let to = cluster.data_dir("backup").display().to_string();
     let back_up = ["backup", "--url", &url, "--to", &to];
     let made = cluster.operate(&[&back_up[..], &["--cluster-secret-file", &secret]].concat());

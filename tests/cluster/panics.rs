@@ -130,7 +130,8 @@ impl Victim {
 
     /// Describes what is wrong with the end of the process; `None` if it ended as required.
     fn fault(&mut self) -> Option<String> {
-        let (task, command) = (self.task, self.command);
+        let task = self.task;
+        let command = self.command;
         let fault = |what: &str, process: &Process| {
             let tail = process.log_tail();
             Some(format!("{command}, whose {task} panics: {what}\n{tail}"))

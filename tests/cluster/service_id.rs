@@ -27,7 +27,8 @@ async fn post_for(cluster: &mut Cluster, service: &str, first: u64) -> u16 {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_keeps_its_id_through_restarts_and_a_lost_disk() {
     let mut cluster = Cluster::start(Setup::new().counters(&NAMES)).await;
-    let (id, other) = (id_of(&mut cluster).await, "1".repeat(32));
+    let id = id_of(&mut cluster).await;
+    let other = "1".repeat(32);
     assert_eq!(post_for(&mut cluster, &other, 8).await, 409);
     for name in NAMES {
         cluster.counter_holds(name, 1).await;

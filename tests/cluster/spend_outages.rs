@@ -80,7 +80,8 @@ async fn an_orphaned_lock_shows_and_alerts_until_it_is_deleted() {
 async fn a_limit_of_the_broker_shows_until_it_is_raised() {
     for limit in [r#"{"max-queues": 1}"#, r#"{"max-connections": 1}"#] {
         let mut cluster = start(Setup::new()).await;
-        let (broker, vhost) = (Broker::shared(), cluster.vhost.clone());
+        let broker = Broker::shared();
+        let vhost = cluster.vhost.clone();
         let rabbitmqctl = |args: &[&str]| broker.node(0).run("rabbitmqctl", args);
         rabbitmqctl(&["set_vhost_limits", "-p", vhost.name(), limit]);
         outage_shows(&mut cluster, "limit").await;

@@ -109,7 +109,8 @@ async fn start_secured(certificate: &Certificate, keys_flag: &str, key: &str) ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_coordinators_keep_one_limit_with_keys_tls_and_partitions() {
-    let (certificate, dir) = (Certificate::new(), tempfile::tempdir().unwrap());
+    let certificate = Certificate::new();
+    let dir = tempfile::tempdir().unwrap();
     let keys_flag = format!("--keys-file={}", dir.path().join("keys").display());
     let add_key = |words: &str| {
         let args = ["key", "add", &keys_flag]

@@ -96,7 +96,8 @@ fn has_hash(dir: &Path, id: u64) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_from_an_older_copy_brings_nothing_back_and_is_purged() {
     let mut cluster = Cluster::start(Setup::new().counters(&["c1", "c2"]).coordinators(2)).await;
-    let (dir, copy) = (cluster.data_dir("c1"), cluster.data_dir("copy-of-c1"));
+    let dir = cluster.data_dir("c1");
+    let copy = cluster.data_dir("copy-of-c1");
     post_both(&mut cluster).await;
     cluster.counter_holds("c1", 200).await;
     cluster.counter("c1").process.terminate();
@@ -185,7 +186,8 @@ async fn a_move_keeps_voids_and_marks() {
     let applied = placement::placement(&mut cluster, "apply --add c5 --yes");
     assert!(applied.status.success(), "{}", applied.stderr);
     placement::shows(&mut cluster, "Retiring").await;
-    let (url, secret) = (cluster.coordinator(0).process.url(), cluster.secret());
+    let url = cluster.coordinator(0).process.url();
+    let secret = cluster.secret();
     let [backup, restored] = ["backup", "restored"].map(|name| cluster.data_dir(name));
     let [to, data_dir] = [&backup, &restored].map(|path| path.to_str().expect("UTF-8"));
     let signed = ["--url", &url, "--cluster-secret-file", &secret];

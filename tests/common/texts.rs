@@ -47,7 +47,8 @@ fn values_of_rows(block: &[u8]) -> Option<Vec<u8>> {
     let ([_, _, _, _, 0, 0, low, high], mut rest) = block.split_first_chunk()? else {
         return None;
     };
-    let (mut all, mut value) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut value = Vec::new();
     for _ in 0..u16::from_le_bytes([*low, *high]) {
         let (shared, suffix) = match usize::from(*rest.split_off_first()?) {
             0 => {

@@ -47,7 +47,8 @@ impl Cluster {
     /// A new cluster that is not bootstrapped yet.
     pub fn new() -> Self {
         let broker = Broker::shared();
-        let (vhost, broker_port) = (broker.new_vhost(), broker.node(0).port());
+        let vhost = broker.new_vhost();
+        let broker_port = broker.node(0).port();
         let url = vhost.url(broker_port);
         let mut options = AmqpOptions::new(vec![url.parse().expect("a broker's URL")]);
         options.queue_type = QueueType::Quorum;
@@ -258,7 +259,8 @@ impl Cluster {
         let exchange = format!("{}.items.0", self.options.prefix);
         let queue = format!("{exchange}.{counter}");
         let channel = self.channel().await;
-        let (key, arguments) = (ShortString::default(), FieldTable::default());
+        let key = ShortString::default();
+        let arguments = FieldTable::default();
         let unbound = channel.queue_unbind(queue.into(), exchange.into(), key, arguments);
         unbound.await.expect("unbound");
     }
@@ -312,7 +314,8 @@ impl Cluster {
             ..ExchangeDeclareOptions::default()
         };
         let exchange = format!("{}.{marker}", self.options.prefix);
-        let (channel, kind) = (self.channel().await, ExchangeKind::Fanout);
+        let channel = self.channel().await;
+        let kind = ExchangeKind::Fanout;
         let declared =
             channel.exchange_declare(exchange.into(), kind, durable, FieldTable::default());
         declared.await.expect("declared");

@@ -132,7 +132,8 @@ async fn missing(connection: &Connection) -> Result<String> {
 
 async fn exclusive(one: &Connection, other: &Connection) -> Result<String> {
     let name = ShortString::from("schedule.exclusive");
-    let (owner, stranger) = (one.create_channel().await?, other.create_channel().await?);
+    let owner = one.create_channel().await?;
+    let stranger = other.create_channel().await?;
     let options = QueueDeclareOptions::exclusive();
     let declared = owner.queue_declare(name.clone(), options, FieldTable::default());
     declared.await?;
@@ -243,7 +244,8 @@ async fn exclusive_or_durable(
 }
 
 async fn removals(one: &Connection, other: &Connection, queue_type: &str) -> Result<String> {
-    let (queue, publisher) = ("schedule.removed", confirming(one).await?);
+    let queue = "schedule.removed";
+    let publisher = confirming(one).await?;
     declare_queue(&publisher, queue, queue_type, false).await?;
     for message in ["1", "2", "3"] {
         publish(&publisher, "", queue, message).await;
@@ -316,14 +318,16 @@ pub async fn declare_queue(
 }
 
 pub async fn bind(channel: &Channel, queue: &str, exchange: &str) -> Result<()> {
-    let (options, key) = (QueueBindOptions::default(), ShortString::default());
+    let options = QueueBindOptions::default();
+    let key = ShortString::default();
     let arguments = FieldTable::default();
     let bound = channel.queue_bind(queue.into(), exchange.into(), key, options, arguments);
     bound.await
 }
 
 pub async fn consume(channel: &Channel, queue: &str) -> Result<Consumer> {
-    let (options, tag) = (BasicConsumeOptions::default(), ShortString::default());
+    let options = BasicConsumeOptions::default();
+    let tag = ShortString::default();
     let consumer = channel.basic_consume(queue.into(), tag, options, FieldTable::default());
     consumer.await
 }

@@ -73,7 +73,8 @@ pub async fn differences_without_majority(host: &impl Host) -> Result<Vec<String
 /// from RabbitMQ's.
 pub async fn differences_with_orphans(host: &impl Host) -> Result<Vec<String>> {
     let queue = "schedule.orphan";
-    let (owner, other) = (host.connect_to(1).await?, host.connect().await?);
+    let owner = host.connect_to(1).await?;
+    let other = host.connect().await?;
     declare_exclusive(&owner, queue).await?;
     host.set_running(1, false);
     let mut all = vec![code(declare_exclusive(&other, queue).await)];
@@ -121,8 +122,10 @@ pub async fn differences(host: &impl Host, queue_type: &str) -> Result<Vec<Strin
 }
 
 async fn restart(host: &impl Host, queue_type: &str) -> Result<String> {
-    let (one, other) = (host.connect().await?, host.connect().await?);
-    let (publisher, channel) = (confirming(&one).await?, other.create_channel().await?);
+    let one = host.connect().await?;
+    let other = host.connect().await?;
+    let publisher = confirming(&one).await?;
+    let channel = other.create_channel().await?;
     declare_queue(&publisher, "schedule.kept", queue_type, true).await?;
     let options = QueueDeclareOptions::exclusive();
     let lock = publisher.queue_declare("schedule.lock".into(), options, FieldTable::default());
@@ -148,8 +151,10 @@ async fn restart(host: &impl Host, queue_type: &str) -> Result<String> {
 }
 
 async fn alarm(host: &impl Host, queue_type: &str) -> Result<String> {
-    let (one, other) = (host.connect().await?, host.connect().await?);
-    let (publisher, channel) = (confirming(&one).await?, other.create_channel().await?);
+    let one = host.connect().await?;
+    let other = host.connect().await?;
+    let publisher = confirming(&one).await?;
+    let channel = other.create_channel().await?;
     declare_queue(&publisher, "schedule.alarm", queue_type, false).await?;
     let mut all = vec![publish(&publisher, "", "schedule.alarm", "1").await];
     host.set_alarm(true);
@@ -164,8 +169,10 @@ async fn alarm(host: &impl Host, queue_type: &str) -> Result<String> {
 }
 
 async fn purge(host: &impl Host, queue_type: &str) -> Result<String> {
-    let (one, other) = (host.connect().await?, host.connect().await?);
-    let (publisher, channel) = (confirming(&one).await?, other.create_channel().await?);
+    let one = host.connect().await?;
+    let other = host.connect().await?;
+    let publisher = confirming(&one).await?;
+    let channel = other.create_channel().await?;
     declare_queue(&publisher, "schedule.purged", queue_type, false).await?;
     for message in ["1", "2"] {
         publish(&publisher, "", "schedule.purged", message).await;
@@ -204,14 +211,16 @@ async fn late_removals(host: &impl Host) -> Result<String> {
     let mut all = Vec::new();
     for run in 0..RUNS_MAX {
         let queues = ["got", "purged"].map(|name| format!("schedule.late{run}.{name}"));
-        let (one, other) = (host.connect().await?, host.connect().await?);
+        let one = host.connect().await?;
+        let other = host.connect().await?;
         let publisher = confirming(&one).await?;
         for queue in &queues {
             declare_queue(&publisher, queue, "quorum", false).await?;
             publish(&publisher, "", queue, "1").await;
             publish(&publisher, "", queue, "2").await;
         }
-        let (first, second) = (other.create_channel().await?, other.create_channel().await?);
+        let first = other.create_channel().await?;
+        let second = other.create_channel().await?;
         host.set_majority(false);
         all.clear();
         for early in [
@@ -235,8 +244,10 @@ async fn late_removals(host: &impl Host) -> Result<String> {
 /// confirms what was published before, and the schedule is about a leader that stays.
 async fn majority(host: &impl Host, queue: &str) -> Result<Option<String>> {
     let asleep = format!("{queue}.asleep");
-    let (one, other) = (host.connect().await?, host.connect().await?);
-    let (publisher, channel) = (confirming(&one).await?, other.create_channel().await?);
+    let one = host.connect().await?;
+    let other = host.connect().await?;
+    let publisher = confirming(&one).await?;
+    let channel = other.create_channel().await?;
     declare_queue(&publisher, queue, "quorum", true).await?;
     declare_queue(&publisher, &asleep, "quorum", true).await?;
     for message in ["1", "2"] {
@@ -257,7 +268,8 @@ async fn majority(host: &impl Host, queue: &str) -> Result<Option<String>> {
     all.push(early.unwrap_or_else(|_| "held up".to_owned()));
     // The broker answers these after a minute, with an error.
     let late = host.connect().await?;
-    let (second, third) = (late.create_channel().await?, late.create_channel().await?);
+    let second = late.create_channel().await?;
+    let third = late.create_channel().await?;
     let consumed = tokio::time::timeout(HELD_UP, consume(&second, &asleep)).await;
     all.push(consumed.map_or_else(|_| "held up".to_owned(), |result| refusal(result.map(drop))));
     let got = tokio::time::timeout(HELD_UP, get(&third, &asleep)).await;

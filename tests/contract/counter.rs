@@ -37,7 +37,8 @@ impl Counter {
     ) -> Self {
         let started = Arc::new(Mutex::new(None));
         let announce = {
-            let (store_status, started) = (Arc::clone(&store_status), Arc::clone(&started));
+            let store_status = Arc::clone(&store_status);
+            let started = Arc::clone(&started);
             let text = text.to_owned();
             move || Announcement {
                 role: Role::Counter,

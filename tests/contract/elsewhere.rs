@@ -112,10 +112,12 @@ async fn a_cluster_is_founded_where_no_address_knows_one() {
     ];
     assert_eq!(founded.iter().filter(|&&founded| founded).count(), 1);
     // Coordinators with the same addresses in different orders bootstrap at the same one.
-    let (mut cluster, mut other) = (Cluster::new(), Cluster::new());
+    let mut cluster = Cluster::new();
+    let mut other = Cluster::new();
     cluster.options.urls.push(other.options.urls[0].clone());
     other.options.urls.push(cluster.options.urls[0].clone());
-    let (one, another) = (cluster.coordinator(&["c1"]), other.coordinator(&["c1"]));
+    let one = cluster.coordinator(&["c1"]);
+    let another = other.coordinator(&["c1"]);
     tokio::join!(append(&one, 1, 1), append(&another, 2, 1));
     let founded = [
         cluster.has_marker("founded").await,
@@ -163,7 +165,8 @@ async fn a_generation_held_by_a_paused_process_is_no_loss() {
     let store = with_history(&cluster, &log).await;
     let paused = cluster.channel().await;
     let looks = format!("{}.generation-looks.c1", cluster.options.prefix);
-    let (durable, none) = (QueueDeclareOptions::durable(), FieldTable::default());
+    let durable = QueueDeclareOptions::durable();
+    let none = FieldTable::default();
     let declared = paused.queue_declare(looks.as_str().into(), durable, none.clone());
     declared.await.expect("declared");
     let looking = paused.basic_consume(

@@ -398,7 +398,8 @@ async fn more_sentinels_than_a_reader_takes_do_not_end_renewals() {
     };
     channel.confirm_select(<_>::default()).await.expect("on");
     for sequence in 1..=1_100 {
-        let (options, bytes) = (BasicPublishOptions::default(), sentinel(sequence));
+        let options = BasicPublishOptions::default();
+        let bytes = sentinel(sequence);
         let to = queue.as_str().into();
         let published = channel.basic_publish("".into(), to, options, &bytes, <_>::default());
         published.await.expect("published");

@@ -55,7 +55,8 @@ async fn takes(deliveries: &mut impl Deliveries, batch: Arc<Batch>) -> DeliveryT
 async fn an_append_waits_for_durability(log: impl Log, mut deliveries: impl Deliveries) {
     let appended = batch(1, 1);
     let mut append = tokio::spawn({
-        let (log, appended) = (log.clone(), Arc::clone(&appended));
+        let log = log.clone();
+        let appended = Arc::clone(&appended);
         async move { log.append(appended).await }
     });
     let tag = takes(&mut deliveries, appended).await;

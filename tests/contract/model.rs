@@ -17,7 +17,8 @@ use headcount_testkit::vhost::Vhost;
 async fn the_broker_gives_the_answers_of_the_model() {
     for queue_type in QUEUE_TYPES {
         let cluster = Cluster::new();
-        let (one, other) = (cluster.connection().await, cluster.connection().await);
+        let one = cluster.connection().await;
+        let other = cluster.connection().await;
         let differences = crate::broker::differences(&one, &other, queue_type).await;
         assert_eq!(differences.expect("no error"), [""; 0], "{queue_type}");
     }
@@ -56,7 +57,8 @@ impl Host for RealHost {
     }
 
     fn restore_definitions(&self) {
-        let (vhost, node) = (&self.1, self.0.node(0));
+        let vhost = &self.1;
+        let node = self.0.node(0);
         let definitions = vhost.definitions(node);
         vhost.delete(node);
         vhost.create(node);

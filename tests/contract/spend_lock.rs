@@ -90,7 +90,8 @@ async fn a_tenure_ends_with_its_connection_or_any_foreign_change_of_the_queue() 
     // A foreign baton alone changes the count. With a foreign get, only the batons differ.
     for also_gets in [false, true] {
         let tenure = take(&lock).await;
-        let (options, properties) = (Default::default(), BasicProperties::default());
+        let options = Default::default();
+        let properties = BasicProperties::default();
         let sent = channel.basic_publish("".into(), QUEUE.into(), options, b"x", properties);
         sent.await.unwrap().await.unwrap();
         if also_gets {

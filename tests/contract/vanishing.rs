@@ -75,7 +75,8 @@ async fn a_queue_redeclared_just_after_a_counter_checked_it_is_a_loss() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_that_an_operator_replaces_under_its_consumer_is_a_loss() {
     let cluster = Cluster::new();
-    let (store, relay) = (with_history(&cluster).await, cluster.relay());
+    let store = with_history(&cluster).await;
+    let relay = cluster.relay();
     let mut counter = cluster.counter_by(&relay, "c1", store);
     counter.consumes().await;
     relay.hold_at(&cluster.question_for("founding.c1"));
@@ -111,7 +112,8 @@ async fn after_a_loss_a_store_keeps_a_placed_generation_only_once_it_has_started
     append(&log, 1, 1).await;
     cluster.delete_queue("c1").await;
     append(&log, 1, 2).await;
-    let (relay, store) = (cluster.relay(), Arc::default());
+    let relay = cluster.relay();
+    let store = Arc::default();
     relay.hold_at(&cluster.declaration_of(STARTED));
     let mut counter = cluster.counter_by(&relay, "c1", Arc::clone(&store));
     counter.is_told_of_loss("counter c1").await;
@@ -154,7 +156,8 @@ async fn a_counter_that_has_consumed_gets_no_second_first_start() {
     cluster.delete_exchange("founded").await;
     append(&cluster.coordinator(&["c1"]), 2, 1).await;
     cluster.delete_exchange(STARTED).await;
-    let (channel, queue) = (cluster.channel().await, cluster.generation_queue("c1"));
+    let channel = cluster.channel().await;
+    let queue = cluster.generation_queue("c1");
     let deleted = channel.queue_delete(queue.into(), Default::default());
     deleted.await.expect("deleted");
     let mut empty = cluster.counter("c1");

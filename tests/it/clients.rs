@@ -15,10 +15,8 @@ fn script(program: &str, name: &str, args: &[&str]) -> String {
     let output = Command::new(program).arg(path).args(args).output();
     let output = output
         .unwrap_or_else(|why| panic!("{program}: {why}; cargo xtask test --install installs it"));
-    let (out, err) = (
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
-    );
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{name}: {out}{err}");
     out.into_owned()
 }
@@ -53,10 +51,8 @@ fn curl_and_wget_get_refusals_of_large_bodies() {
         [b"[".as_slice(), &vec![b' '; 11 << 20], b"]"].concat(),
     )
     .expect("written");
-    let (url, data) = (
-        format!("{}/items", node.url()),
-        format!("@{}", body.display()),
-    );
+    let url = format!("{}/items", node.url());
+    let data = format!("@{}", body.display());
     for expect in ["Expect: 100-continue", "Expect:"] {
         let output = Command::new("curl")
             .args([

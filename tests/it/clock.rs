@@ -13,7 +13,8 @@ async fn a_clock_before_the_release_dates_nothing_and_status_says_why() {
     let reading = json!({"tenant": "a", "id": 1, "values": {"n": 1}});
     let event = json!({"tenant": "a", "id": 1, "time": "2025-05-01T12:00:00Z"});
     for (clock, dates_items) in [("1970-01-02", "false"), ("2026-01-01", "true")] {
-        let (dir, mut command) = (tempfile::tempdir().expect("a directory"), headcount());
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut command = headcount();
         faketime::preload(&mut command, &faketime::library().expect("libfaketime"));
         command.env("FAKETIME", format!("@{clock} 12:00:00"));
         let flag = format!("--date-items={dates_items}");

@@ -49,7 +49,8 @@ fn messages(log: &str) -> Vec<String> {
 #[tokio::test]
 async fn every_line_of_a_json_log_is_json() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (data, log) = (dir.path().join("data"), dir.path().join("log"));
+    let data = dir.path().join("data");
+    let log = dir.path().join("log");
     let file = File::create(&log).expect("a file");
     let json = ["--log-format", "json"];
     let mut node = start_into(&file, headcount(), &data, &json);
@@ -177,7 +178,8 @@ async fn server_errors_are_logged_with_the_request_id() {
 #[tokio::test]
 async fn an_item_can_be_traced_by_its_request_id() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (data, log) = (dir.path().join("data"), dir.path().join("log"));
+    let data = dir.path().join("data");
+    let log = dir.path().join("log");
     let file = File::create(&log).expect("a file");
     let flags = ["--log-format", "json", "--log", "debug"];
     let mut node = start_into(&file, headcount(), &data, &flags);
@@ -211,14 +213,16 @@ async fn an_item_can_be_traced_by_its_request_id() {
 #[tokio::test]
 async fn flagged_posts_are_logged_once_a_minute_and_without_ids() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (data, log) = (dir.path().join("data"), dir.path().join("log"));
+    let data = dir.path().join("data");
+    let log = dir.path().join("log");
     let file = File::create(&log).expect("a file");
     let mut node = start_into(&file, headcount(), &data, &["--log-format", "json"]);
     let url = greeting_in(&log).await["url"]
         .as_str()
         .expect("an address")
         .to_owned();
-    let (client, begun) = (client_builder().build().expect("a client"), Instant::now());
+    let client = client_builder().build().expect("a client");
+    let begun = Instant::now();
     let event = json!({"id": "secret", "tenant": "a", "time": "2025-05-01"});
     for _ in 0..20 {
         let post = client.post(format!("{url}/events?partial=true"));

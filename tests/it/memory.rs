@@ -71,7 +71,8 @@ impl Load {
     }
 
     fn line(&self, id: u64) -> String {
-        let (tenant, time) = (id % self.tenants, 1_746_057_600 + id);
+        let tenant = id % self.tenants;
+        let time = 1_746_057_600 + id;
         let rest = match self.kind {
             Kind::Items => String::new(),
             Kind::Events => format!(r#","time":{time}"#),
@@ -102,10 +103,8 @@ impl Load {
     }
 
     fn assert_peak(&self, node: &Node, during: &str) {
-        let (peak, most) = (
-            PROGRAM_BYTES + node.peak_anonymous_bytes(),
-            self.bytes_max(),
-        );
+        let peak = PROGRAM_BYTES + node.peak_anonymous_bytes();
+        let most = self.bytes_max();
         let told = format!("{self:?}, {during}: {} of {} MiB", peak / MIB, most / MIB);
         eprintln!("{told}");
         assert!(peak <= most, "{told}");

@@ -23,10 +23,8 @@ async fn fill(node: &Node) {
 }
 
 async fn metric(node: &Node, name: &str) -> Option<u64> {
-    let (text, prefix) = (
-        node.get("/metrics").await.text,
-        format!("headcount_{name} "),
-    );
+    let text = node.get("/metrics").await.text;
+    let prefix = format!("headcount_{name} ");
     text.lines()
         .find_map(|line| line.strip_prefix(&prefix)?.parse().ok())
 }
@@ -38,7 +36,8 @@ async fn metrics_and_status_count_readings_and_tell_corrections_from_duplicates(
         fill(&node).await;
         let mut corrected = reading("a", 0, 2, 6, "s");
         corrected["revision"] = json!(1);
-        let (later_retry, conflict) = (reading("a", 1, 3, 5, "s"), reading("a", 2, 2, 4, "s"));
+        let later_retry = reading("a", 1, 3, 5, "s");
+        let conflict = reading("a", 2, 2, 4, "s");
         for body in [corrected.clone(), corrected, later_retry, conflict] {
             post(&node, "/readings", body).await;
         }

@@ -18,7 +18,8 @@ const OTHERS: [&str; 2] = ["acme", "a"];
 
 /// A node behind nginx. Each of [`OTHERS`] has the events `1` and `acme`.
 async fn proxied() -> (Node, String, impl Sized) {
-    let (node, dir) = (Node::start(&[]), tempfile::tempdir().expect("made"));
+    let node = Node::start(&[]);
+    let dir = tempfile::tempdir().expect("made");
     let (nginx, url) = Nginx::before(&node, dir.path(), "/", "proxy_set_header Host $http_host;");
     let http = reqwest::Client::new();
     wait::until("an answer of nginx", async || {

@@ -17,7 +17,8 @@ async fn recorded() -> (PublicClient, mpsc::UnboundedReceiver<String>) {
     let (record, targets) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let (mut reader, mut head) = (BufReader::new(&mut stream), String::new());
+            let mut reader = BufReader::new(&mut stream);
+            let mut head = String::new();
             while !head.ends_with("\r\n\r\n") {
                 assert_ne!(reader.read_line(&mut head).await.expect("a line"), 0);
             }

@@ -87,7 +87,8 @@ fn a_backup_has_every_commit_and_shares_files_with_the_one_before() {
 fn a_restored_store_continues_where_the_backup_ended() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut store = open(&dir.path().join("data"), "c1");
-    let (to, data) = (dir.path().join("backup"), dir.path().join("restored"));
+    let to = dir.path().join("backup");
+    let data = dir.path().join("restored");
     commit(&mut store, "a", 0..500);
     back_up(&mut store, &to).expect("a backup");
     commit(&mut store, "a", 500..600);
@@ -136,7 +137,8 @@ fn a_damaged_file_of_a_backup_is_received_again() {
 #[test]
 fn each_store_needs_a_backup_directory_of_its_own() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (data, to) = (dir.path().join("c1"), dir.path().join("backup"));
+    let data = dir.path().join("c1");
+    let to = dir.path().join("backup");
     let copy = dir.path().join("copy");
     let mut store = open(&data, "c1");
     commit(&mut store, "a", 0..100);

@@ -311,7 +311,8 @@ fn created_files_are_private_to_their_owner() {
 #[test]
 fn a_directory_is_found_by_a_link() {
     let parent = tempfile::tempdir().expect("a directory");
-    let (place, link) = (parent.path().join("place"), parent.path().join("link"));
+    let place = parent.path().join("place");
+    let link = parent.path().join("link");
     fs::create_dir(&place).expect("made");
     symlink(&place, &link).expect("linked");
     let mut store = open_disk(&link.join("deep/data")).expect("made");

@@ -154,7 +154,8 @@ fn many_tenants_and_keys_are_ingested_while_commits_go_on<H: Harness>() {
         .expect("done");
     for _ in 0..2 {
         verify(&store);
-        let (ours, theirs) = (store.reader(), expected.reader());
+        let ours = store.reader();
+        let theirs = expected.reader();
         assert_eq!(ours.committed().tenants(), theirs.committed().tenants());
         let all = |reader| list(reader, "", None, usize::MAX);
         assert_eq!(all(&ours), all(&theirs));
@@ -345,7 +346,8 @@ fn readers_look_on_at_whole_cuts<H: Harness>() {
                 let items = items(snapshot);
                 assert_eq!(items.len() as u64, known);
                 let ingested = items.iter().filter(|(name, _)| name.as_str() == "ingested");
-                let (found, expected) = (ingested.count() as u64, rounds * 100);
+                let found = ingested.count() as u64;
+                let expected = rounds * 100;
                 assert_eq!(found, expected, "an ingest's items with its position");
                 if is_last {
                     return rounds;

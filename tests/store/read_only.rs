@@ -159,7 +159,8 @@ fn a_sighting_without_its_id_fails_verification() {
     let dir = tempfile::tempdir().expect("a directory");
     let opened = DataDir::open(dir.path(), &owner()).expect("made");
     let mut store = DiskStore::open(opened, tiny()).expect("opened");
-    let (group, hash) = (tenant("a").sightings(Quarter::LAST), ItemHash::of_id("1"));
+    let group = tenant("a").sightings(Quarter::LAST);
+    let hash = ItemHash::of_id("1");
     store.insert(&group, &[hash]).expect("inserted");
     store.commit().expect("committed");
     drop(store);

@@ -128,7 +128,8 @@ fn backup() -> tempfile::TempDir {
 /// The store was not complete, which is noticed once all of it was read.
 #[test]
 fn a_backup_is_read() {
-    let (backup, parent) = (backup(), tempfile::tempdir().expect("a directory"));
+    let backup = backup();
+    let parent = tempfile::tempdir().expect("a directory");
     let path = parent.path().join("restored");
     let mut restored = RestoredDir::create(&path, 0).expect("made");
     for part in BackupDir::read(backup.path()).expect("a backup") {
@@ -145,7 +146,8 @@ fn a_backup_is_read() {
 /// The node was upgraded, and its backup directory stays in use.
 #[test]
 fn the_next_backup_replaces_a_released_one() {
-    let (backup, data) = (backup(), tempfile::tempdir().expect("a directory"));
+    let backup = backup();
+    let data = tempfile::tempdir().expect("a directory");
     let mut store = opened(data.path());
     store.set_complete(true);
     store.commit().expect("committed");
@@ -248,8 +250,10 @@ const END_FRAME_BYTES: usize = 29;
 
 /// A new store with the contents of a released snapshot.
 fn ingested(dir: &Path, name: &str) -> DiskStore {
-    let (mut store, mut decoder) = (open(dir), SnapshotDecoder::default());
-    let (released, mut position) = (bytes(name), None);
+    let mut store = open(dir);
+    let mut decoder = SnapshotDecoder::default();
+    let released = bytes(name);
+    let mut position = None;
     store.begin_ingest().expect("begun");
     decoder.push(&released).expect("taken");
     while let Some(part) = decoder.next().expect("decoded") {

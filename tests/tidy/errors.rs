@@ -16,7 +16,9 @@ fn messages(text: &str) -> Vec<String> {
 
 /// The last string of a macro call, whose text begins after its parenthesis.
 fn message(call: &str) -> Option<String> {
-    let (mut depth, mut is_text, mut last) = (1, false, None);
+    let mut depth = 1;
+    let mut is_text = false;
+    let mut last = None;
     let mut letters = call.chars();
     while let Some(letter) = letters.next() {
         match letter {

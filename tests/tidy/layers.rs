@@ -76,7 +76,8 @@ fn cycles(files: &BTreeMap<String, String>) -> Vec<String> {
         }
     }
     let leads_to = |start: &[String], end: &[String]| {
-        let (mut seen, mut open) = (BTreeSet::new(), vec![start]);
+        let mut seen = BTreeSet::new();
+        let mut open = vec![start];
         while let Some(next) = open.pop() {
             let imported = edges.get(next).into_iter().flatten();
             open.extend(imported.filter(|import| seen.insert(**import)));

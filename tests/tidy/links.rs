@@ -25,7 +25,8 @@ fn anchors(page: &str) -> BTreeSet<String> {
         let title = line.trim_start_matches('#').trim().to_lowercase();
         let kept = title.replace(|c: char| !c.is_alphanumeric() && !" -_".contains(c), "");
         let first = kept.replace(' ', "-");
-        let (mut anchor, mut repeats) = (first.clone(), 0);
+        let mut anchor = first.clone();
+        let mut repeats = 0;
         while !anchors.insert(anchor) {
             repeats += 1;
             anchor = format!("{first}-{repeats}");

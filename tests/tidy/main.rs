@@ -175,7 +175,8 @@ fn check_processes(files: &BTreeMap<String, String>) -> Vec<String> {
         };
         sources.map(|(path, _)| program(path)).collect()
     };
-    let (locking, starting) = (programs(&LOCKS), programs(&STARTS));
+    let locking = programs(&LOCKS);
+    let starting = programs(&STARTS);
     let both = locking.intersection(&starting);
     both.map(|program| format!("{program}: what locks data directories starts no processes"))
         .collect()

@@ -30,7 +30,8 @@ fn assert_listed(path: &str, mark: &str, measure: &str) {
     let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     let text = std::fs::read_to_string(file).expect(path);
     let line = text.lines().find(|line| line.contains(mark)).expect(mark);
-    let (name, key) = (format!("\"{measure}\""), format!(" {measure}: \""));
+    let name = format!("\"{measure}\"");
+    let key = format!(" {measure}: \"");
     let is_listed = line.contains(&name) || line.contains(&key);
     assert!(is_listed, "{path} lacks the measure {name}");
 }

@@ -183,7 +183,8 @@ mod tests {
     #[test]
     fn committed_edited_renamed_and_new_files_have_changed() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (root, target) = (dir.path().into(), dir.path().join("target"));
+        let root = dir.path().into();
+        let target = dir.path().join("target");
         let workspace = Workspace { root, target };
         let script = "export GIT_CONFIG_GLOBAL=/dev/null
             commit() { git add .; git -c user.name=a -c user.email=a@a.example commit -qm a; }

@@ -348,7 +348,8 @@ mod tests {
 
     #[test]
     fn the_nodes_get_the_settings_of_the_compose_file() {
-        let (data, listen) = (Path::new("data"), SocketAddr::from(LISTEN));
+        let data = Path::new("data");
+        let listen = SocketAddr::from(LISTEN);
         let mut ours = coordinator_settings(data, listen, &["c1"]);
         let divided = Size {
             counters: 3,

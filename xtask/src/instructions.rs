@@ -104,7 +104,8 @@ fn parse(text: &str) -> Result<Baseline, String> {
 /// Prints all counts. Returns the cases that deviate too much, and those that were added or
 /// removed.
 fn moved(baseline: &Baseline, now: &Baseline) -> Vec<String> {
-    let (baseline, now) = (&baseline.instructions, &now.instructions);
+    let baseline = &baseline.instructions;
+    let now = &now.instructions;
     println!("instructions of                baseline          now   change");
     let mut moved = Vec::new();
     let added = now.keys().filter(|name| !baseline.contains_key(*name));

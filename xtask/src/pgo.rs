@@ -66,7 +66,8 @@ pub fn train(workspace: &Workspace, program: &Path, percent: u8) -> Result<(), S
 }
 
 fn compile(workspace: &Workspace, dir: &str, flag: Option<&str>) -> Result<PathBuf, String> {
-    let (mut cargo, dir) = (workspace.shell(BUILD), workspace.target.join(dir));
+    let mut cargo = workspace.shell(BUILD);
+    let dir = workspace.target.join(dir);
     if let Some(flag) = flag {
         let given = env::var("RUSTFLAGS").unwrap_or_default();
         cargo.env("CARGO_ENCODED_RUSTFLAGS", encoded(&given, flag));

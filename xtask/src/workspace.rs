@@ -207,7 +207,8 @@ mod tests {
     #[test]
     fn a_commit_is_marked_as_changed_by_code_and_not_by_docs() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (root, target) = (dir.path().into(), dir.path().join("target"));
+        let root = dir.path().into();
+        let target = dir.path().join("target");
         let workspace = Workspace { root, target };
         let after = |script| {
             run(&mut workspace.shell(script), BUILD_LIMIT).expect("a script");

@@ -92,7 +92,8 @@ async fn measure(url: &str, duration: Duration) -> Result<Value> {
 
 /// Publishes one message after the other, then waits until all are delivered.
 async fn publish(channel: &Channel, duration: Duration, delivered: &Cell<usize>) -> Result<Value> {
-    let (mut latencies_us, mut confirmed) = (Histogram::<u64>::new(3)?, 0);
+    let mut latencies_us = Histogram::<u64>::new(3)?;
+    let mut confirmed = 0;
     let from = Instant::now() + WARMUP;
     while from.elapsed() < duration {
         let started = Instant::now();
@@ -102,7 +103,8 @@ async fn publish(channel: &Channel, duration: Duration, delivered: &Cell<usize>)
             latencies_us.record(started.elapsed().as_micros() as u64)?;
         }
     }
-    let (requests, seconds) = (latencies_us.len(), from.elapsed().as_secs_f64());
+    let requests = latencies_us.len();
+    let seconds = from.elapsed().as_secs_f64();
     while delivered.get() < confirmed {
         tokio::time::sleep(POLL).await;
     }
@@ -137,7 +139,8 @@ async fn acknowledge(url: &str, queue: &str, delivered: &Cell<usize>) -> Result<
     let (_connection, channel) = connect(url).await?;
     let qos = BasicQosOptions::default();
     channel.basic_qos(PREFETCH, qos).await?;
-    let (options, arguments) = (BasicConsumeOptions::default(), FieldTable::default());
+    let options = BasicConsumeOptions::default();
+    let arguments = FieldTable::default();
     let consumer = channel.basic_consume(queue.into(), "bench".into(), options, arguments);
     let mut consumer = consumer.await?;
     while let Some(delivery) = consumer.next().await {

@@ -168,7 +168,8 @@ fn drive(store: &mut dyn Contender, work: &mut Workload, options: &Options) -> R
     result["sleep_us"] = json!(sleeps.map(Meanwhile::stop).transpose()?);
     store.settle()?;
     let settle_seconds = inserted.elapsed().as_secs_f64();
-    let (rss_max_bytes, rss_bytes) = (status_bytes("VmHWM:")?, status_bytes("VmRSS:")?);
+    let rss_max_bytes = status_bytes("VmHWM:")?;
+    let rss_bytes = status_bytes("VmRSS:")?;
     let reads = match store.reader() {
         Some(reader) if options.reads > 0 => {
             read_all(&reader, options.tenants, options.reads, || {
@@ -177,8 +178,10 @@ fn drive(store: &mut dyn Contender, work: &mut Workload, options: &Options) -> R
         }
         _ => Value::Null,
     };
-    let (counts, expected) = (store.counts(options.tenants)?, work.expected());
-    let (sum, distinct) = (counts.iter().sum::<u64>(), work.distinct);
+    let counts = store.counts(options.tenants)?;
+    let expected = work.expected();
+    let sum = counts.iter().sum::<u64>();
+    let distinct = work.distinct;
     let is_right = counts == expected;
     ensure!(is_right, "{sum} items counted, {distinct} distinct made");
     let disk_bytes = disk_bytes(&options.dir)?;
@@ -227,7 +230,8 @@ fn insert_all(
     let mut commit_merging_us = batch_us.clone();
     let mut generate_ns = batch_us.clone();
     let mut part_rates = Vec::new();
-    let (mut items, mut total) = (0, Duration::ZERO);
+    let mut items = 0;
+    let mut total = Duration::ZERO;
     let mut part = (items, total);
     while items < all && total.as_secs() < options.seconds_max {
         let size = options.batch.min(all - items);

@@ -80,7 +80,9 @@ pub async fn run(options: &Options) -> Result<()> {
 
 /// Commits all posts that wait, again and again.
 fn commit(journal: &File, pending: &mpsc::Receiver<Pending>) -> Result<()> {
-    let (mut keys, mut record, mut written) = (HashSet::new(), Vec::new(), 0);
+    let mut keys = HashSet::new();
+    let mut record = Vec::new();
+    let mut written = 0;
     while let Ok(first) = pending.recv() {
         let batch = Vec::from_iter([first].into_iter().chain(pending.try_iter()));
         record.clear();
@@ -104,7 +106,8 @@ fn commit(journal: &File, pending: &mpsc::Receiver<Pending>) -> Result<()> {
 /// Answers one request after the other. Anything unexpected ends the connection.
 async fn serve(mut stream: TcpStream, posts: mpsc::Sender<Pending>) -> Result<()> {
     stream.set_nodelay(true)?;
-    let (mut input, mut output) = (Vec::with_capacity(REQUEST_BYTES_MAX), Vec::new());
+    let mut input = Vec::with_capacity(REQUEST_BYTES_MAX);
+    let mut output = Vec::new();
     while input.len() < REQUEST_BYTES_MAX && stream.read_buf(&mut input).await? > 0 {
         let json = match body(&input)? {
             None => continue,
@@ -112,7 +115,8 @@ async fn serve(mut stream: TcpStream, posts: mpsc::Sender<Pending>) -> Result<()
             Some([]) => r#"{"tenant":"t1","count":1000,"exact":true}"#.to_owned(),
             Some(json) => {
                 let Item { id, tenant } = serde_json::from_slice(json)?;
-                let (key, (is_new, told)) = ([tenant, id].map(ItemHash::of_id), oneshot::channel());
+                let key = [tenant, id].map(ItemHash::of_id);
+                let (is_new, told) = oneshot::channel();
                 posts.send(Pending { key, is_new })?;
                 let new = u8::from(told.await?);
                 format!(r#"{{"accepted":1,"new":{new},"token":"{TOKEN}"}}"#)

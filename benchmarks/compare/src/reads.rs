@@ -83,7 +83,8 @@ pub fn read_all(
     drop_cache: impl Fn() -> Result<()>,
 ) -> Result<Value> {
     let read = |from: u32| -> Result<[Value; 2]> {
-        let (mut count_us, mut page_us) = (Histogram::new(3)?, Histogram::new(3)?);
+        let mut count_us = Histogram::new(3)?;
+        let mut page_us = Histogram::new(3)?;
         for draw in from..from + counts {
             record(&mut count_us, || read_count(reader, tenants, draw))?;
             if draw % COUNTS_PER_PAGE == 0 {

@@ -127,7 +127,8 @@ impl Load<'_> {
         let options = self.options;
         let mut connection = Connection::open(options.port).await?;
         let prefix = format!("{:011x}-{index}-", std::process::id());
-        let (mut request, mut items) = (Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut items = Vec::new();
         let id = |out: &mut Vec<u8>, number: u64| {
             if options.uuids {
                 word(
@@ -271,7 +272,8 @@ impl Connection {
 
     /// The size of the set of each tenant.
     async fn sizes(&mut self, tenants: u64) -> Result<Vec<u64>> {
-        let (mut request, mut sizes) = (Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut sizes = Vec::new();
         for tenant in 0..tenants {
             request.clear();
             command(&mut request, "SCARD", 1);

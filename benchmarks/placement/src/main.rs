@@ -75,10 +75,8 @@ fn grow(partitioning: Partitioning, size: usize, replicas: usize) -> Grown {
 /// within a year all replicas of a partition lose their disks before one is replaced. Failures are
 /// independent of each other.
 fn risks(grown: &Grown, replicas: usize) -> (f64, f64) {
-    let (sets, size) = (
-        grown.placement.sets().len() as f64,
-        grown.counters.len() as f64,
-    );
+    let sets = grown.placement.sets().len() as f64;
+    let size = grown.counters.len() as f64;
     let replicas = replicas.min(grown.counters.len()) as i32;
     let held_bytes = STORED_BYTES * f64::from(replicas) / size;
     // The replacement is empty and receives all of it.
@@ -118,11 +116,13 @@ fn main() {
                     .iter()
                     .map(|counter| grown.placement.load(counter))
             };
-            let (least, most) = (loads().min().unwrap_or(0), loads().max().unwrap_or(0));
+            let least = loads().min().unwrap_or(0);
+            let most = loads().max().unwrap_or(0);
             let (without_s, lost) = risks(&grown, replicas);
             let moved = grown.moved.map(|moved| format!("{:.1} %", 100.0 * moved));
             let moved = moved.unwrap_or_default();
-            let (without_s, lost) = (shown(without_s), shown(lost));
+            let without_s = shown(without_s);
+            let lost = shown(lost);
             println!(
                 "| {size} | {replicas} | {least} to {most} | {moved} | {without_s} | {lost} |"
             );

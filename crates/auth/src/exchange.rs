@@ -101,7 +101,8 @@ impl Exchange {
     }
 
     fn mac(&self, status: u16, body: Option<&[u8]>) -> Mac {
-        let (request, status) = (self.request.as_bytes(), status.to_be_bytes());
+        let request = self.request.as_bytes();
+        let status = status.to_be_bytes();
         let head: [&[u8]; 2] = [request, &status];
         let whole: Vec<&[u8]> = head.into_iter().chain(body).collect();
         self.key.mac(Purpose::Answer, &whole)
@@ -132,7 +133,8 @@ impl Asker {
     /// Signs a request. Returns the value of its header `Authorization`.
     pub fn sign(&self, request: &RequestHead<'_>) -> (String, Exchange) {
         let number = self.last.fetch_add(1, Ordering::Relaxed) + 1;
-        let (key, challenge) = (self.secret.key(), *self.challenge.lock());
+        let key = self.secret.key();
+        let challenge = *self.challenge.lock();
         let id = self.id.load(Ordering::Relaxed);
         let mac = request.mac(&key, id, number, &challenge);
         let mut credentials = Vec::with_capacity(CREDENTIALS_BYTES);
@@ -334,10 +336,8 @@ mod tests {
     #[test]
     fn a_clone_of_an_asker_is_heard_too() {
         let node = node();
-        let (original, clone) = (
-            asker(&node, "the-cluster-secret", 1),
-            asker(&node, "the-cluster-secret", 1),
-        );
+        let original = asker(&node, "the-cluster-secret", 1);
+        let clone = asker(&node, "the-cluster-secret", 1);
         for _ in 0..100 {
             assert!(node.verify(original.sign(&GET).0.as_bytes(), &GET).is_ok());
         }
@@ -389,7 +389,8 @@ mod tests {
     #[test]
     fn another_secret_is_denied_and_two_overlap_while_one_is_changed() {
         let node = node();
-        let (old, new) = ("the-cluster-secret", "the-next-cluster-secret");
+        let old = "the-cluster-secret";
+        let new = "the-next-cluster-secret";
         let ask = |text: &str, id| {
             let (signed, asked) = asker(&node, text, id).sign(&GET);
             let answering = node.verify(signed.as_bytes(), &GET)?;

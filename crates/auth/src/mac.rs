@@ -61,7 +61,8 @@ impl MacKey {
         let length = parts.iter().map(|part| 8 + part.len()).sum::<usize>() + 1;
         // Many short updates take as long as the hashing, so a short message is gathered first.
         if length <= SHORT_MESSAGE_BYTES {
-            let (mut message, mut end) = ([0; SHORT_MESSAGE_BYTES], 0);
+            let mut message = [0; SHORT_MESSAGE_BYTES];
+            let mut end = 0;
             write_message(purpose, parts, |bytes| {
                 message[end..][..bytes.len()].copy_from_slice(bytes);
                 end += bytes.len();

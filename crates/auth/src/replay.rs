@@ -15,7 +15,8 @@ pub(crate) struct ReplayWindow {
 impl ReplayWindow {
     /// Whether `number` is seen for the first time. Numbers far below the newest one count as seen.
     pub(crate) fn accept(&mut self, number: u64) -> bool {
-        let (word, newest_word) = (number / 64, self.newest / 64);
+        let word = number / 64;
+        let newest_word = self.newest / 64;
         if word > newest_word {
             let first = newest_word + 1;
             for passed in first..=word.min(newest_word.saturating_add(WORDS)) {
@@ -47,7 +48,8 @@ mod tests {
             steps in prop::collection::vec((0..2_000u64, 0..1_500u64), 1..400),
             start in prop_oneof![Just(0), 0..1_000_000u64, Just(u64::MAX - 900_000)],
         ) {
-            let (mut window, mut accepted) = (ReplayWindow::default(), BTreeSet::new());
+            let mut window = ReplayWindow::default();
+            let mut accepted = BTreeSet::new();
             let mut base = start;
             for (ahead, back) in steps {
                 base += ahead;

@@ -210,7 +210,8 @@ mod tests {
 
     #[test]
     fn a_secret_is_changed_by_way_of_two_lines() {
-        let (old, new) = ("the old secret's text", "the new secret's text");
+        let old = "the old secret's text";
+        let new = "the new secret's text";
         let [old, new] = [old, new].map(|text| text.replace(' ', "-"));
         let secret = ClusterSecret::new(&old).expect("allowed");
         let clone = secret.clone();

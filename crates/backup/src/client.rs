@@ -53,7 +53,8 @@ async fn receive(
     bytes_per_s: usize,
 ) -> Result<SnapshotStream, BackupFailure> {
     let parts = BackupClient::new(url, secret).backup(request).await?;
-    let (begun, mut bytes) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut bytes = 0;
     let paced = parts.then(move |part| {
         bytes += part.as_ref().map_or(0, |part| part.len());
         let due = begun + Duration::from_secs_f64(bytes as f64 / bytes_per_s as f64);
@@ -422,7 +423,8 @@ impl<'a> Run<'a> {
             why: format!("{}: {why}", place(part.0, part.1)),
             is_fork: false,
         };
-        let (mut replicas, mut errors) = (self.replicas(part.0), Vec::new());
+        let mut replicas = self.replicas(part.0);
+        let mut errors = Vec::new();
         if replicas.is_empty() {
             self.note_failure(Cause::of_unready(self.is_retry));
             return Err(failed(
@@ -438,7 +440,8 @@ impl<'a> Run<'a> {
                 .as_ref()
                 .is_none_or(|label| label.counter != replica.counter)
         });
-        let (mut is_fork, mut cause) = (false, Cause::Outage);
+        let mut is_fork = false;
+        let mut cause = Cause::Outage;
         for replica in replicas {
             match self.replica(replica, set, part, progress).await {
                 Ok(received) => return Ok(received),
@@ -522,7 +525,8 @@ fn is_fork(outcome: &Result<Received, Failure>) -> bool {
 /// partition's history has forked, nothing is replaced: the set would mix two histories.
 fn settle(set: &Path, outcomes: Vec<Result<Received, Failure>>) -> Result<Vec<Cut>, CopyError> {
     let has_forked = outcomes.iter().any(is_fork);
-    let (mut cuts, mut failures) = (Vec::new(), Vec::new());
+    let mut cuts = Vec::new();
+    let mut failures = Vec::new();
     for outcome in outcomes {
         match outcome {
             Ok(Received { cut, replaces }) => {
@@ -575,7 +579,8 @@ async fn copy(
     to: &Path,
     progress: impl FnMut(u64),
 ) -> Result<Copied, Stop> {
-    let (progress, received) = (RefCell::new(progress), Cell::new(0));
+    let progress = RefCell::new(progress);
+    let received = Cell::new(0);
     let progress = &|bytes| {
         received.set(received.get() + bytes as u64);
         progress.borrow_mut()(received.get());
@@ -631,7 +636,8 @@ pub async fn back_up_to(
         .map(origin::encode)
         .unwrap_or_default();
     output.write_all(&head).map_err(failed)?;
-    let (mut check, mut received) = (BackupCheck::default(), head.len() as u64);
+    let mut check = BackupCheck::default();
+    let mut received = head.len() as u64;
     while let Some(part) = parts.next().await {
         let part = part?;
         check.push(&part)?;

@@ -75,8 +75,10 @@ impl FoundBackup {
         store: &Path,
         memory_bytes: usize,
     ) -> Result<Result<Recount, Examination>, DirError> {
-        let (backup, options) = (StoredBackup::open(store)?, options(memory_bytes));
-        let (examined, partition) = (backup.examine(&options), partition_of(&backup, store));
+        let backup = StoredBackup::open(store)?;
+        let options = options(memory_bytes);
+        let examined = backup.examine(&options);
+        let partition = partition_of(&backup, store);
         if examined.damaged > 0 {
             return Ok(Err(examined));
         }
@@ -102,13 +104,16 @@ impl FoundBackup {
             check_place(target, partition_of(&backup, store))?;
             backups.push(backup);
         }
-        let (owner, options, mut taken_at_ms) = (Owner::of(to), options(memory_bytes), u64::MAX);
+        let owner = Owner::of(to);
+        let options = options(memory_bytes);
+        let mut taken_at_ms = u64::MAX;
         // The salvage refuses a used directory, which must stay as it is.
         if backups.iter().any(|backup| backup.label().needs_keys) && !is_used(to) {
             mark_missing(to).map_err(|error| DirError::system("the new data directory", &error))?;
         }
         for (backup, target) in backups.iter().zip(&targets) {
-            let (salvaged, label) = (backup.salvage(target, now_ms(), &options)?, backup.label());
+            let salvaged = backup.salvage(target, now_ms(), &options)?;
+            let label = backup.label();
             report(
                 &salvaged,
                 &finish_salvage(target, label.origin, options)?,

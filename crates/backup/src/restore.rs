@@ -139,7 +139,8 @@ fn restore_all(
         return Err(unusable(data_dir.display(), IS_USED));
     }
     let of = Partitioning::new(inputs.len() as u16).unwrap_or(Partitioning::SINGLE);
-    let (mut copied, mut stores) = (Copied::default(), Vec::new());
+    let mut copied = Copied::default();
+    let mut stores = Vec::new();
     let targets = targets(from, of, data_dir, counter, &mut copied)?;
     let mut pieces = beside(data_dir)?;
     for (input, target) in inputs.into_iter().zip(targets) {
@@ -162,7 +163,8 @@ fn restore_all(
         .warnings
         .extend(consistency::different_backups(&pieces));
     copied.service = union(stores.iter().map(|(.., at)| &pieces[*at].origin.service));
-    let (owner, mut made) = (Owner::of(data_dir), Made::default());
+    let owner = Owner::of(data_dir);
+    let mut made = Made::default();
     made.watch(data_dir);
     if copied.needs_keys {
         mark_missing(data_dir).map_err(|error| unusable(data_dir.display(), error))?;
@@ -275,7 +277,8 @@ fn targets(
         stored_scheme::read(from)?
     };
     let division = (counter.division)(of, kept).map_err(|why| unusable(from.display(), why))?;
-    let (parts, mut targets) = (partitions(&division, ""), vec![None; of.count().into()]);
+    let parts = partitions(&division, "");
+    let mut targets = vec![None; of.count().into()];
     for own in own_replicas(&parts, name, data_dir)? {
         if own.state == ReplicaState::Present {
             targets[own.part.number()] = Some((own.dir, own.name.to_string()));
@@ -309,7 +312,8 @@ fn origin_of(
     let name = &label.counter;
     let is_replica = CounterName::new(name).is_some_and(|name| name.may_be_of_partition());
     if let Some((node, rest)) = name.rsplit_once("-p").filter(|_| is_replica) {
-        let (number, part) = (rest.split('-').next().unwrap_or(rest), place_of(dir));
+        let number = rest.split('-').next().unwrap_or(rest);
+        let part = place_of(dir);
         let advice = format!("its backup belongs in a directory p{number}ofN, beside the others");
         if part == WHOLE && node != LOCAL_COUNTER {
             // An unpartitioned counter could have such a name too, so only warn.

@@ -40,7 +40,8 @@ pub(crate) fn dir_to_read(set: &Path, (partition, of): PartitionOf) -> PathBuf {
 
 /// Like [`dir_to_read`], but first cleans up after an interrupted [`replace`].
 pub(crate) fn dir_to_write(set: &Path, part: PartitionOf) -> io::Result<PathBuf> {
-    let (dir, found) = (set.join(place(part.0, part.1)), dir_to_read(set, part));
+    let dir = set.join(place(part.0, part.1));
+    let found = dir_to_read(set, part);
     if found != dir {
         fs::rename(found, &dir)?;
         File::open(set)?.sync_all()?;

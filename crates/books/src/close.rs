@@ -266,7 +266,8 @@ async fn close_new(
 ) -> Result<Closing, Error> {
     manifest.previous = closings.last().map(|closing| closing.hash.clone());
     manifest.service = service.retried(|| service.api.service_id()).await?;
-    let (closings, mut horizon) = (Arc::from(closings), reads::horizon(service).await?);
+    let closings = Arc::from(closings);
+    let mut horizon = reads::horizon(service).await?;
     let mut restarts = 0;
     loop {
         match close_once(
@@ -363,7 +364,8 @@ async fn close_tenants(
     let permits = &Semaphore::new(PARALLEL_MAX);
     let tasks = stream::iter(tasks).take_while(|_| ready(!run.is_stopped.load(Ordering::Relaxed)));
     let outcomes = tasks.map(|(name, task)| {
-        let (run, account) = (Arc::clone(&run), accounts.take(&name));
+        let run = Arc::clone(&run);
+        let account = accounts.take(&name);
         async move {
             let _permit = permits.acquire().await;
             blocking(move || {
@@ -380,7 +382,8 @@ async fn close_tenants(
             .await
         }
     });
-    let (mut outcomes, mut result) = (outcomes.buffered(AHEAD_MAX), Ok(()));
+    let mut outcomes = outcomes.buffered(AHEAD_MAX);
+    let mut result = Ok(());
     while let Some(closed) = outcomes.next().await {
         result =
             result.and_then(|()| closed.and_then(|(name, outcome)| collector.add(name, outcome)));

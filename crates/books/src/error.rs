@@ -115,7 +115,8 @@ pub enum Error {
 
 impl Error {
     pub(crate) fn damaged(path: &Path, why: impl ToString) -> Self {
-        let (path, why) = (path.to_owned(), why.to_string());
+        let path = path.to_owned();
+        let why = why.to_string();
         Self::Damaged { path, why }
     }
 

@@ -105,7 +105,8 @@ impl Closing {
         let path = &dir.join(MANIFEST);
         let bytes = missing_is_damage(fs::read(path), path)?;
         let manifest = Manifest::decode(&bytes).map_err(|why| Error::damaged(path, why))?;
-        let (name, from) = (manifest.period.name(), &manifest.period.from);
+        let name = manifest.period.name();
+        let from = &manifest.period.from;
         if !dir.ends_with(&name) {
             return Err(Error::damaged(&dir, format!("its name must be {name}")));
         } else if manifest.previous.as_ref() != previous.map(|closing| &closing.hash) {

@@ -93,7 +93,8 @@ struct Part {
 
 /// Divides the tenants in `range` by the first character in which their names differ.
 fn parts(sorted: &[String], range: Range<usize>) -> Vec<Part> {
-    let (mut start, names) = (range.start, &sorted[range]);
+    let mut start = range.start;
+    let names = &sorted[range];
     let Some((first, last)) = names.first().zip(names.last()) else {
         return Vec::new();
     };
@@ -124,7 +125,8 @@ async fn read_parts(
     names_left: &mut usize,
 ) -> Result<Option<Vec<NameList>>, Error> {
     let reads = stream::iter(parts).map(|part| NameList::read(service, part.tenants.clone()));
-    let (mut reads, mut lists) = (reads.buffered(PARALLEL_MAX), Vec::new());
+    let mut reads = reads.buffered(PARALLEL_MAX);
+    let mut lists = Vec::new();
     while let Some(list) = reads.try_next().await? {
         *names_left = names_left.saturating_sub(list.size());
         if *names_left == 0 {
@@ -155,9 +157,11 @@ pub async fn divide_names(
         Err(_) if is_complete => return Ok(vec![whole]),
         sorted => sorted?,
     };
-    let (mut lists_left, mut names_left) = (DIVISION_LISTS_MAX, DIVISION_NAMES_MAX);
+    let mut lists_left = DIVISION_LISTS_MAX;
+    let mut names_left = DIVISION_NAMES_MAX;
     let urgency = |list: &NameList| (list.is_truncated, excess(list));
-    let (mut done, mut waiting) = (Vec::new(), vec![(urgency(&whole), whole, 0..sorted.len())]);
+    let mut done = Vec::new();
+    let mut waiting = vec![(urgency(&whole), whole, 0..sorted.len())];
     while let Some(((is_truncated, over), list, range)) = waiting.pop() {
         let is_due = (is_truncated || over > 0) && matches!(list.tenants, Tenants::Prefix(_));
         let parts = parts(&sorted, range);
@@ -193,7 +197,8 @@ pub async fn confirm_names(
     (meter, dimensions): (&str, &[&str]),
     since: Timestamp,
 ) -> Result<(), Error> {
-    let (mut missing, since) = (dimensions.to_vec(), since.to_string());
+    let mut missing = dimensions.to_vec();
+    let since = since.to_string();
     let span = [&*since, END_OF_TIME];
     missing.retain(|name| !lists.iter().any(|list| list.has_dimension(meter, name)));
     for list in lists.iter_mut().filter(|list| list.is_truncated) {

@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn bytes_keep_their_order_across_memory_and_file() {
-        let (mut spool, mut written) = (Spool::new(&std::env::temp_dir()), Vec::new());
+        let mut spool = Spool::new(&std::env::temp_dir());
+        let mut written = Vec::new();
         for (byte, count) in (0..).zip([3, MEMORY_BYTES_MAX, 5, 12 * MEMORY_BYTES_MAX, 0, 7]) {
             spool.write_all(&vec![byte; count]).unwrap();
             written.extend(vec![byte; count]);

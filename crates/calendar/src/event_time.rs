@@ -242,9 +242,11 @@ impl Written {
     pub(crate) fn read(text: &str) -> Result<Self, TimeError> {
         let mut rest = Rest(text.as_bytes());
         let year = i16::from(rest.pair()?) * 100 + i16::from(rest.pair()?);
-        let (month, day) = (rest.pair_after(b'-')?, rest.pair_after(b'-')?);
+        let month = rest.pair_after(b'-')?;
+        let day = rest.pair_after(b'-')?;
         let has_time = rest.skip(b"Tt ");
-        let (mut time, mut offset) = ([0; 3], None);
+        let mut time = [0; 3];
+        let mut offset = None;
         if has_time {
             (time[0], time[1]) = (rest.pair()?, rest.pair_after(b':')?);
             if rest.skip(b":") {

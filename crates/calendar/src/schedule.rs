@@ -358,7 +358,8 @@ fn doubt(asked: Asked<'_>, boundaries: &[Timestamp]) -> Option<&'static str> {
     let from = Offset::UTC.to_datetime(*boundaries.first().filter(is_on_quarter)?);
     let minutes = i32::from(from.hour()) * 60 + i32::from(from.minute());
     // Zones are from 11 hours west to 14 east, where it is the next day already.
-    let (is_west, is_east) = ((1..=11 * 60).contains(&minutes), minutes >= 10 * 60);
+    let is_west = (1..=11 * 60).contains(&minutes);
+    let is_east = minutes >= 10 * 60;
     let begins_month =
         (is_west && from.day() == 1) || (is_east && from.day() == from.days_in_month());
     let has_months = matches!(asked.step, Some(Step::Month | Step::Year));

@@ -158,7 +158,8 @@ async fn run_on_meters(client: &Client, call: &Value) -> Result<Value, Value> {
             json!(rows)
         }
         "readings" => {
-            let (mut pages, mut rows) = (client.readings_with(tenant, &list(&call[2])), Vec::new());
+            let mut pages = client.readings_with(tenant, &list(&call[2]));
+            let mut rows = Vec::new();
             while let Some(page) = pages.next_page().await.map_err(failed)? {
                 rows.extend(page);
             }

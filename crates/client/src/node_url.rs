@@ -202,7 +202,8 @@ mod tests {
         socket.bind(([127, 0, 0, 1], 0).into()).expect("bound");
         let full = socket.listen(1).expect("listening");
         let silent = full.local_addr().expect("an address");
-        let (patience, mut backlog) = (Duration::from_millis(250), Vec::new());
+        let patience = Duration::from_millis(250);
+        let mut backlog = Vec::new();
         while let Ok(stream) = tokio::time::timeout(patience, TcpStream::connect(silent)).await {
             backlog.push(stream);
         }

@@ -106,7 +106,8 @@ impl ReadingsPage {
         let listed: Listed<&RawValue> = serde_json::from_str(&body).map_err(unexpected)?;
         listed.check(tenant, cursor)?;
         let place = |entry: &&RawValue| {
-            let (json, start) = (entry.get(), body.as_ptr().addr());
+            let json = entry.get();
+            let start = body.as_ptr().addr();
             let start = json.as_ptr().addr() - start;
             if json.starts_with('{') && json.contains(':') {
                 Ok(start..start + json.len())
@@ -144,7 +145,8 @@ impl PublicClient {
         params: &ReadingsParams,
         cursor: Option<&str>,
     ) -> Result<ReadingsPage, ClientError> {
-        let (target, query) = (Route::readings(tenant)?.target, params.query(cursor)?);
+        let target = Route::readings(tenant)?.target;
+        let query = params.query(cursor)?;
         let get = self.http.get(endpoint(&self.base, &target)?).query(&query);
         let answer = self.send(get.timeout(USAGE_TIMEOUT)).await;
         let answer = answer.map_err(|error| no_answer(&error))?;

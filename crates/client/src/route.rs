@@ -24,7 +24,8 @@ impl Route {
     }
 
     pub(super) fn item(tenant: &str, id: &str) -> Result<Self, ClientError> {
-        let (name, item) = (encoded(tenant)?, encoded(id)?);
+        let name = encoded(tenant)?;
+        let item = encoded(id)?;
         let by_path = format!("items/{name}/ids/{item}");
         let by_query = format!("tenant/item?tenant={name}&id={item}");
         Ok(Self::of(&[tenant, id], by_path, by_query))
@@ -44,7 +45,8 @@ impl Route {
     }
 
     pub(super) fn reading(tenant: &str, id: &str) -> Result<Self, ClientError> {
-        let (name, reading) = (encoded(tenant)?, encoded(id)?);
+        let name = encoded(tenant)?;
+        let reading = encoded(id)?;
         let by_path = format!("items/{name}/readings/{reading}");
         let by_query = format!("tenant/reading?tenant={name}&id={reading}");
         Ok(Self::of(&[tenant, id], by_path, by_query))
@@ -68,7 +70,8 @@ impl Route {
     }
 
     pub(super) fn meter(tenant: &str, meter: &str) -> Result<Self, ClientError> {
-        let (name, of) = (encoded(tenant)?, encoded(meter)?);
+        let name = encoded(tenant)?;
+        let of = encoded(meter)?;
         let by_path = format!("items/{name}/meters/{of}");
         let by_query = format!("tenant/meter?tenant={name}&meter={of}");
         Ok(Self::of(&[tenant, meter], by_path, by_query))

@@ -93,7 +93,8 @@ impl PublicClient {
         tenant: &str,
         id: &str,
     ) -> Result<ReadingLookup, ClientError> {
-        let (mut meters, mut expired) = (BTreeMap::new(), BTreeMap::new());
+        let mut meters = BTreeMap::new();
+        let mut expired = BTreeMap::new();
         let mut limit = PAGE_METERS_MAX;
         loop {
             let after = meters.keys().next_back().map_or("", String::as_str);

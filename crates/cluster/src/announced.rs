@@ -38,7 +38,8 @@ impl Announced {
 
     /// Completes an announcement that is about to be sent.
     pub(crate) fn add_to(&self, own: Announcement) -> Announcement {
-        let (epoch, sequence) = (Some(self.epoch), self.confirmed.load(Ordering::Relaxed));
+        let epoch = Some(self.epoch);
+        let sequence = self.confirmed.load(Ordering::Relaxed);
         Announcement {
             confirmed: vec![Confirmed { epoch, sequence }],
             uptime_ms: self.started.elapsed().as_millis() as u64,
@@ -116,7 +117,8 @@ mod tests {
                 epoch: Some(Epoch(7)),
                 ..Announcement::default()
             });
-            let (announcement, seen_at) = (Arc::new(own), Instant::now());
+            let announcement = Arc::new(own);
+            let seen_at = Instant::now();
             let echo = HeardNode {
                 announcement,
                 seen_at,

@@ -86,14 +86,16 @@ impl CoordinatorNode {
             spend_lock_version: SpendLock::VERSION,
             ..settings.own
         };
-        let (former, as_holder) = (own.former.clone(), holder(&own));
+        let former = own.former.clone();
+        let as_holder = holder(&own);
         // While a partition moves, only its former counters may have a generation.
         let witnesses = settings.counters.iter().chain(&settings.former).cloned();
         let amqp = AmqpOptions {
             witnesses: witnesses.collect::<Vec<_>>().into(),
             ..settings.amqp
         };
-        let (across, is_divided) = (amqp.across_partitions.clone(), amqp.layout.is_some());
+        let across = amqp.across_partitions.clone();
+        let is_divided = amqp.layout.is_some();
         let announced = Announced::new(settings.epoch, amqp.urls.len());
         let names = [settings.counters, settings.former];
         let (presence, log, conflicts) = join(amqp, own, names, Arc::clone(&announced));
@@ -168,7 +170,8 @@ fn join(
     let supervisor = amqp.supervisor.clone();
     let log_status = Arc::new(OnceLock::<watch::Receiver<LogStatus>>::new());
     let announce = {
-        let (own, status) = (own.clone(), Arc::clone(&log_status));
+        let own = own.clone();
+        let status = Arc::clone(&log_status);
         let across = amqp.across_partitions.clone();
         Arc::new(move || {
             let status = status.get().map(|status| status.borrow());

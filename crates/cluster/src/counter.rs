@@ -62,7 +62,9 @@ pub struct CounterNode<S: Store> {
 impl<S: Store> CounterNode<S> {
     /// Starts everything but the task. Must be called on a Tokio runtime.
     pub fn start(settings: CounterSettings<S>) -> Self {
-        let (mut amqp, name, store) = (settings.amqp, settings.name, settings.store);
+        let mut amqp = settings.amqp;
+        let name = settings.name;
+        let store = settings.store;
         let life = settings.own.life;
         let supervisor = amqp.supervisor.clone();
         let reader = store.reader();
@@ -76,11 +78,13 @@ impl<S: Store> CounterNode<S> {
         let connection = connection(deliveries.status(), amqp.health.clone());
         let consuming = deliveries.status();
         let announce = announce(settings.own, &amqp, reader, store_status, consuming);
-        let (node, own) = (format!("{name}-{life:016x}"), announce());
+        let node = format!("{name}-{life:016x}");
+        let own = announce();
         let presence = Presence::start(amqp.clone(), node.clone(), announce);
         let conflicts = detect_conflicts(&supervisor, presence.everybody(), node, own);
         follow(&supervisor, presence.nodes(), {
-            let (remotes, expected) = (Arc::clone(&remotes), amqp.expected.clone());
+            let remotes = Arc::clone(&remotes);
+            let expected = amqp.expected.clone();
             move |nodes| {
                 remotes.update(nodes);
                 learn(nodes);
@@ -132,7 +136,8 @@ impl<S: Store> CounterNode<S> {
         let nodes = self.presence.nodes();
         let distrust =
             move |name: &str| amqp::may_be_bypassed(&nodes.borrow(), name, Instant::now());
-        let (pass_barriers, peers) = (Arc::clone(&self.pass_barriers), Arc::clone(&self.peers));
+        let pass_barriers = Arc::clone(&self.pass_barriers);
+        let peers = Arc::clone(&self.peers);
         let expected = self.expected.clone();
         backups
             .in_cluster(
@@ -145,7 +150,8 @@ impl<S: Store> CounterNode<S> {
 
     /// Returns the check that this counter's successors have all of its batches.
     pub fn handover(&self) -> Handover<S::Reader> {
-        let (pass_barriers, peers) = (Arc::clone(&self.pass_barriers), Arc::clone(&self.peers));
+        let pass_barriers = Arc::clone(&self.pass_barriers);
+        let peers = Arc::clone(&self.peers);
         Handover::new(self.counter.clone(), pass_barriers, peers)
     }
 }
@@ -158,7 +164,8 @@ fn announce(
     store_status: Arc<dyn Fn() -> StoreStatus + Send + Sync>,
     consuming: watch::Receiver<ConsumerStatus>,
 ) -> Arc<dyn Fn() -> Announcement + Send + Sync> {
-    let (origin, expected) = (amqp.origin.clone(), amqp.expected.clone());
+    let origin = amqp.origin.clone();
+    let expected = amqp.expected.clone();
     Arc::new(move || {
         let status = store_status();
         let services = origin
@@ -166,7 +173,8 @@ fn announce(
             .map(|origin| ServiceClaim::of(&origin.borrow(), status))
             .collect();
         // `lacking` locks the committed state too. Nested, a waiting commit would deadlock them.
-        let (confirmed, started) = (expected.lacking(), consuming.borrow().started);
+        let confirmed = expected.lacking();
+        let started = consuming.borrow().started;
         let state = reader.committed();
         Announcement {
             complete: state.complete(),
@@ -251,7 +259,8 @@ fn distrust(presence: &Presence, own: CounterName) -> Distrust {
 fn surroundings(presence: &Presence, remotes: Arc<Remotes>, own: CounterName) -> Cluster {
     let name = own.to_string();
     let peers = move || remotes.others(&name);
-    let (nodes, since) = (presence.nodes(), presence.listening_since());
+    let nodes = presence.nodes();
+    let since = presence.listening_since();
     let not_reached: NotReached = Arc::new(move |lost_at| {
         let since = (*since.borrow(), lost_at);
         amqp::not_reached(&nodes.borrow(), &own, since, Instant::now())
@@ -299,7 +308,8 @@ mod tests {
         let store = Arc::new(Mutex::new(MemoryStore::default()));
         let (reader, mut amqp) = (store.lock().reader(), AmqpOptions::new(Vec::new()));
         amqp.expected = Expected::new(move |_, _| {
-            let (store, (done, committed)) = (Arc::clone(&store), mpsc::channel());
+            let store = Arc::clone(&store);
+            let (done, committed) = mpsc::channel();
             std::thread::spawn(move || {
                 let mut store = store.lock();
                 store.set_complete(true);
@@ -309,7 +319,8 @@ mod tests {
             false
         });
         amqp.expected.note(Epoch(1), 1);
-        let (status, (_sender, consuming)) = (StoreStatus::default, watch::channel(<_>::default()));
+        let status = StoreStatus::default;
+        let (_sender, consuming) = watch::channel(<_>::default());
         let announce = announce(<_>::default(), &amqp, reader, Arc::new(status), consuming);
         assert_eq!(announce().confirmed.len(), 1);
     }

@@ -109,7 +109,8 @@ impl Coordinator {
         supervisor: &Supervisor,
     ) -> Self {
         let writer = Writer::start(epoch, barrier_epochs, log, options, supervisor);
-        let (writer, members) = (Arc::new(writer), Arc::new(Members::new(named)));
+        let writer = Arc::new(writer);
+        let members = Arc::new(Members::new(named));
         Self {
             inner: Arc::new(Inner {
                 reader: Arc::new(Reader::new(Arc::clone(&writer), Arc::clone(&members))),

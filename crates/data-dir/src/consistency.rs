@@ -103,7 +103,8 @@ pub fn check(pieces: &[Piece], adopts: bool) -> Result<(), StoreError> {
 }
 
 fn may_join(piece: &Piece, other: &Piece, adopts: bool) -> bool {
-    let (ours, theirs) = (&piece.origin, &other.origin);
+    let ours = &piece.origin;
+    let theirs = &other.origin;
     if !is_identified(ours) || ours.service.is_same(&theirs.service) {
         return true;
     }
@@ -117,7 +118,9 @@ fn may_join(piece: &Piece, other: &Piece, adopts: bool) -> bool {
 
 /// Checks that `dir` is the right directory for the partition `is`.
 pub fn check_place(dir: &Path, is: PartitionOf) -> Result<(), StoreError> {
-    let (passes_for, name, count) = (place_of(dir), place(is.0, is.1), is.1.count());
+    let passes_for = place_of(dir);
+    let name = place(is.0, is.1);
+    let count = is.1.count();
     let detail = if is == passes_for {
         return Ok(());
     } else if is == WHOLE {
@@ -146,7 +149,8 @@ pub fn different_backups(pieces: &[Piece]) -> Option<String> {
     let times = pieces
         .iter()
         .filter_map(|piece| Some((piece.origin.restored?.taken_at_ms, &piece.path)));
-    let (oldest, newest) = (times.clone().min()?, times.max()?);
+    let oldest = times.clone().min()?;
+    let newest = times.max()?;
     (oldest.0 != newest.0).then(|| {
         format!(
             "the partitions are from different backups: {} is as of {}, {} as of {}; post again \

@@ -67,7 +67,8 @@ pub fn settle_local(dirs: &[PathBuf], stores: &mut [DiskStore]) -> Result<Vec<Or
         .iter()
         .map(|dir| of_dir(dir))
         .collect::<Result<_, _>>()?;
-    let (service, mut origins) = (service_of(&found), Vec::new());
+    let service = service_of(&found);
+    let mut origins = Vec::new();
     for ((dir, store), (_, before)) in dirs.iter().zip(stores).zip(found) {
         let origin = origin_at(dir, service.clone(), None);
         match before {

@@ -115,7 +115,8 @@ pub fn repartition(
     let real = |path: &Path| path.canonicalize().map_err(making(&to));
     let is_inside = real(to.parent().unwrap_or(&to))?.starts_with(real(from)?);
     refuse_if(is_inside, &to, INSIDE)?;
-    let (owner, unfinished) = (Owner::of(&to), to.with_added_extension(UNFINISHED));
+    let owner = Owner::of(&to);
+    let unfinished = to.with_added_extension(UNFINISHED);
     match fs::DirBuilder::new().mode(0o700).create(&unfinished) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
             refuse_if(true, &unfinished, LEFT_OVER)?
@@ -177,14 +178,16 @@ fn divide(
         let (mut store, _) = open_local(dir, memory_bytes / dirs.len())?;
         store.reader().keep_origin(&origin_after(&old, dir)?)?;
         // A store without a position would be mistaken for a new store.
-        let (epoch, sequence) = (new_epoch()?, 1);
+        let epoch = new_epoch()?;
+        let sequence = 1;
         store.record(BatchId { epoch, sequence }, 0);
         store.commit()?;
         store.begin_ingest()?;
         stores.push(store);
     }
     let read = copy_items(sources, &mut stores, partitioning, progress)?;
-    let (mut keys, mut checksum) = (0, 0_u64);
+    let mut keys = 0;
+    let mut checksum = 0_u64;
     for (number, (mut store, dir)) in stores.into_iter().zip(&dirs).enumerate() {
         // Old tokens name partitions by number, and stay valid: all their items are already here.
         let before = sources
@@ -248,7 +251,8 @@ fn copy_items(
             stores[usize::from(of_tenant.of(&hashes[0]).0)].ingest(&group.tenant, hashes)
         })
     };
-    let (mut erased, mut horizon) = (ErasedTenants::default(), Horizon::NONE);
+    let mut erased = ErasedTenants::default();
+    let mut horizon = Horizon::NONE;
     for source in sources {
         erased.extend(source.reader.committed().erased().iter().cloned());
         horizon = horizon.max(source.reader.committed().horizon());

@@ -42,7 +42,8 @@ pub fn read(data_dir: &Path) -> Result<Option<Division>, DirError> {
 /// # Errors
 /// The file can't be written.
 pub fn write(data_dir: &Path, division: &Division) -> Result<(), DirError> {
-    let (path, bytes) = (data_dir.join(FILE_NAME), division_to_keep(division));
+    let path = data_dir.join(FILE_NAME);
+    let bytes = division_to_keep(division);
     if fs::read(&path).is_ok_and(|kept| kept == bytes) {
         return Ok(());
     }

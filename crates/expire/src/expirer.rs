@@ -65,7 +65,8 @@ impl Expirer<'_> {
     /// The horizon has not risen, or that is not acknowledged.
     pub async fn carry_out(&self, plan: &mut Plan) -> Result<String, Error> {
         self.prepare(plan).await?;
-        let (horizon, mut retry) = (plan.horizon.to_string(), self.service.retry());
+        let horizon = plan.horizon.to_string();
+        let mut retry = self.service.retry();
         loop {
             // Posted even if it does not rise: an interrupted expiry may have missed some
             // partitions. Forced, because the route has a time limit, and does not know what the

@@ -62,7 +62,8 @@ impl Expiry<'_> {
         params: ReadingsParams,
         mut each: impl FnMut(ListedReading),
     ) -> Result<(), Error> {
-        let (tenant, params) = (tenant.to_owned(), params.consistency("strong"));
+        let tenant = tenant.to_owned();
+        let params = params.consistency("strong");
         let list = ReadingList { tenant, params };
         let mut pages = self.service.pages(list, ReadingList::PAGE_SIZE);
         while let Some(page) = pages.next().await? {
@@ -93,7 +94,8 @@ impl Expiry<'_> {
             PAGE_GROUPS_MAX
         };
         let pages = owners.iter().map(|tenants| {
-            let (tenants, params) = (tenants.clone(), params.clone());
+            let tenants = tenants.clone();
+            let params = params.clone();
             let list = MeterList { tenants, params };
             self.service.pages(list, PageSize::adaptive(limit_max))
         });

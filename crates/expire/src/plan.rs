@@ -90,7 +90,8 @@ impl Plan {
             Err(why) => return vec![format!("the amounts can't be checked, because {why}")],
             Ok(meters) => meters,
         };
-        let (mut objections, [mut expiring, mut staying]) = (Vec::new(), amount_counts(meters));
+        let mut objections = Vec::new();
+        let [mut expiring, mut staying] = amount_counts(meters);
         // The readings of an interrupted carry must not make its repeat fail.
         for wallets in self.carried() {
             expiring = expiring + Decimal::from(-wallets.tally.halves[0]);

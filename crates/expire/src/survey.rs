@@ -32,7 +32,8 @@ pub(crate) async fn survey(expiry: &Expiry<'_>) -> Result<Option<Survey>, Error>
     };
     check_flags(&options.carry, &meters)?;
     let splits = stream::iter(meters.iter().enumerate()).map(|(index, names)| {
-        let (number, all) = (index + 1, meters.len());
+        let number = index + 1;
+        let all = meters.len();
         (expiry.on_stage)(format!("counting the amounts of meter {number} of {all}"));
         split(expiry, names)
     });

@@ -188,7 +188,8 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>(
     backups: Option<Arc<Backups>>,
 ) -> RouteTable<S> {
     let Some(backups) = backups else { return table };
-    let (own, guard) = (RouteTable::new(Default::default()), &backups.guard);
+    let own = RouteTable::new(Default::default());
+    let guard = &backups.guard;
     let own = match &backups.source {
         Source::Cluster(_) => own
             .signed(guard, Method::GET, BACKUP_PATH, refer_to_counters)

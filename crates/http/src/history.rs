@@ -183,7 +183,8 @@ fn over_partitions(values: impl Iterator<Item = (Option<Partition>, Option<u64>)
 fn quantile_ms(buckets: &[(f64, f64)], part: f64) -> Option<f64> {
     let (_, all) = buckets.last().filter(|(_, all)| *all > 0.0)?;
     let rank = all * part;
-    let (mut lower, mut below) = (0.0, 0.0);
+    let mut lower = 0.0;
+    let mut below = 0.0;
     for &(upper, count) in buckets {
         if count >= rank && count > below {
             let upper = if upper.is_finite() { upper } else { lower };
@@ -283,7 +284,8 @@ mod tests {
             let at = begun + Duration::from_secs(second);
             NodeSample::new(at, counters.iter().map(|status| (None, Some(status))), "")
         };
-        let (full, erased) = (reading(0, &[900]), reading(1, &[10]));
+        let full = reading(0, &[900]);
+        let erased = reading(1, &[10]);
         assert_eq!(erased.since(&full, 1).new, 0.0);
         let outdated_returns = reading(2, &[15, 900]);
         assert_eq!(outdated_returns.since(&erased, 2).new, 5.0);

@@ -52,7 +52,8 @@ mod tests {
     fn a_service_takes_posts_for_each_of_its_ids_and_for_no_other() {
         let [old, young, other] = [1, 2, 3].map(|at| ServiceId::new(at, 7));
         let status = |service, id| check_id(service, id).err().map(|it| it.status());
-        let (known, unknown) = (Service::from(vec![young, old]), Service::default());
+        let known = Service::from(vec![young, old]);
+        let unknown = Service::default();
         let statuses = [old, young, other].map(|id| status(&known, id));
         assert_eq!(statuses, [None, None, Some(409)]);
         assert_eq!(status(&unknown, old), Some(503));

@@ -147,7 +147,8 @@ impl Window {
     /// Describes the lock's latest move, if that is recent.
     fn lock_moved(&self, now_s: u64) -> Option<String> {
         let latest = self.moves.front()?;
-        let (Holder { name, url }, ago_s) = (&latest.from, now_s.saturating_sub(latest.ended_s));
+        let Holder { name, url } = &latest.from;
+        let ago_s = now_s.saturating_sub(latest.ended_s);
         let explained = self.recent(now_s).filter(|slot| latest.explains(slot));
         let delayed: u64 = explained.map(Slot::delayed).sum();
         (ago_s < WINDOW_S).then(|| {
@@ -161,7 +162,8 @@ impl Window {
         let counted = self.recent(now_s).filter(|slot| !is_excused(slot));
         let sum = |count: fn(&Slot) -> u64| counted.clone().map(count).sum::<u64>();
         let spends: u64 = self.recent(now_s).map(|slot| slot.spends).sum();
-        let (slow, abandoned) = (sum(|slot| slot.slow), sum(|slot| slot.abandoned));
+        let slow = sum(|slot| slot.slow);
+        let abandoned = sum(|slot| slot.abandoned);
         let are_many =
             |count: u64| count >= SLOW_SPENDS_MIN && 100 * count > SLOW_PERCENT_MAX * spends;
         if !are_many(slow) && !are_many(abandoned) {
@@ -250,10 +252,12 @@ impl SpendReport {
         recent: &RecentSpends,
         counters: &[CounterInfo],
     ) -> Self {
-        let (holder, outage) = (spends.holder(), spends.outage());
+        let holder = spends.holder();
+        let outage = spends.outage();
         let backlog = backlog::delaying_spends(counters);
         recent.note_holder(holder.clone());
-        let (mut window, now_s) = (recent.window.lock(), recent.now_s());
+        let mut window = recent.window.lock();
+        let now_s = recent.now_s();
         if let Some(backlog) = backlog {
             window.note_backlog(backlog, now_s);
         }

@@ -139,7 +139,8 @@ fn is_whole(text: &str, point: char) -> bool {
 
 /// Strips at most one sign and one currency, in any order: `-$5`, `$ (5)`, `5- EUR`.
 fn undressed(mut text: &str) -> Option<(bool, &str, &'static str)> {
-    let (mut sign, mut currency) = (None, None);
+    let mut sign = None;
+    let mut currency = None;
     loop {
         let is_bare = |edge: Option<char>| edge.is_some_and(|edge| edge.is_ascii_digit());
         if is_bare(text.chars().next()) && is_bare(text.chars().next_back()) {

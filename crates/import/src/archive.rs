@@ -72,7 +72,8 @@ impl<'f> Archive<'f> {
             let why = "its members overlap, as in a zip bomb; ask for another copy";
             return Err(ReadError::File(why.to_owned()));
         }
-        let (mut members, mut logs) = (Vec::new(), BTreeMap::new());
+        let mut members = Vec::new();
+        let mut logs = BTreeMap::new();
         for (index, name) in self.0.file_names().enumerate() {
             let name = name.map_err(unreadable)?;
             // Windows tools use either separator.

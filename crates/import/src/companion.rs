@@ -20,7 +20,8 @@ const EXTENSIONS: [&str; 7] = ["md", "pdf", "html", "md5", "sha1", "sha256", "cr
 /// Whether the last part of `path` is such a name.
 pub(crate) fn is_named_so(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path).to_lowercase();
-    let (stem, extension) = (name.split('.').next(), name.rsplit('.').next());
+    let stem = name.split('.').next();
+    let extension = name.rsplit('.').next();
     // Excel keeps `~$book.xlsx` beside a workbook that is open.
     name.starts_with("~$")
         || WORDS.iter().any(|word| name.contains(word))

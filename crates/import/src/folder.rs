@@ -35,7 +35,8 @@ pub fn parts(folder: &str) -> Result<Vec<Part>, ReadError> {
     let walk = WalkDir::new(folder).follow_links(true).sort_by_file_name();
     let walk = walk.into_iter();
     let mut parts = Vec::new();
-    let (outer_log, mut logs) = (log_above(folder), BTreeMap::new());
+    let outer_log = log_above(folder);
+    let mut logs = BTreeMap::new();
     for entry in walk.filter_entry(|entry| entry.depth() == 0 || !is_skipped(entry.path())) {
         let entry = match entry {
             Ok(entry) if entry.file_type().is_dir() => {

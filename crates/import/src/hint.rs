@@ -175,7 +175,8 @@ fn reading_flags(options: &ReadingOptions, missing: &str) -> Vec<(&'static str, 
 
 /// The partition columns in the path `argument` itself, each with its parent folder.
 fn columns_above(argument: &str, is_folder: bool) -> Vec<(String, &str)> {
-    let (mut columns, mut start) = (Vec::new(), 0);
+    let mut columns = Vec::new();
+    let mut start = 0;
     for folder in argument.split_inclusive('/') {
         if let Some((name, _)) = path_columns::column(folder.as_bytes())
             && (is_folder || folder.ends_with('/'))

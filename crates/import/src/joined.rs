@@ -25,7 +25,8 @@ impl Rows<'_> {
         if !places.is_assembled {
             return self.row(line, cell);
         }
-        let (path, mut values) = (self.path, Vec::new());
+        let path = self.path;
+        let mut values = Vec::new();
         for (index, parts) in places.values.iter().enumerate() {
             let parts = parts.iter().map(|place| match place {
                 CellSource::Cell(index) => cell(*index).borrow().clone(),

@@ -134,7 +134,8 @@ impl NamedColumn {
         let is_path = |last: &&str| !last.is_empty() && !text.contains(' ');
         let last = text.rsplit('.').next().filter(is_path).unwrap_or(text);
         let (name, column) = text.split_once('=').unwrap_or((last, text));
-        let (name, column) = (name.trim().to_owned(), column.to_owned());
+        let name = name.trim().to_owned();
+        let column = column.to_owned();
         match check_meter_name(&name) {
             _ if column.trim().is_empty() => Err("name a column, as in units=Quantity".to_owned()),
             Ok(()) => Ok(Self { name, column }),

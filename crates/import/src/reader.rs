@@ -87,7 +87,8 @@ fn skips_part(source: Source<'_>, bytes: impl Read, sink: Sink<'_>) -> Result<bo
         return Ok(false);
     }
     let example = &shown(source.name.rsplit('/').next().unwrap_or_default());
-    let (line, kind) = (1, Warning::Skipped);
+    let line = 1;
+    let kind = Warning::Skipped;
     sink(Event::Warning {
         line,
         kind,

@@ -61,7 +61,8 @@ impl SeenRows {
         if self.len() * 4 >= self.slots.len() * 3 {
             self.grow()?;
         }
-        let (mask, mut at) = (self.slots.len() - 1, key as usize);
+        let mask = self.slots.len() - 1;
+        let mut at = key as usize;
         while let found @ 1.. = self.slots[at & mask] {
             let position = (found & ((1 << POSITION_BITS) - 1)) as usize - 1;
             if found == slot(key, position) {

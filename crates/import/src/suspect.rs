@@ -99,7 +99,8 @@ impl Suspect {
     /// The message about `value`, with the flag that loads it all the same.
     pub(crate) fn message(self, value: &str) -> String {
         let flag = shell_flag("--literal", value);
-        let (value, text) = (shown(value), self.text());
+        let value = shown(value);
+        let text = self.text();
         format!("{value} {text}. If it is meant as written, add {flag}")
     }
 }

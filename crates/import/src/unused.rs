@@ -26,7 +26,8 @@ impl Rows<'_> {
         others: impl Iterator<Item = (String, Value<'v>)>,
     ) -> Result<(), ReadError> {
         self.searches_left = self.searches_left.saturating_sub(1);
-        let (now, path) = (Timestamp::now().as_second(), self.path);
+        let now = Timestamp::now().as_second();
+        let path = self.path;
         let mut others = others.filter(|(name, value)| is_time(name, value, now));
         let in_path = || {
             path.names()
@@ -72,7 +73,8 @@ fn is_time(name: &str, value: &Value<'_>, now: i64) -> bool {
         Value::Text(text) if text.len() <= TIME_BYTES_MAX => String::from_utf8_lossy(text),
         _ => return false,
     };
-    let (text, is_named) = (text.trim(), is_named_like_times(name));
+    let text = text.trim();
+    let is_named = is_named_like_times(name);
     let is_number = text.replace(',', ".").parse::<f64>().is_ok();
     if is_number && !is_named || text.bytes().filter(u8::is_ascii_digit).count() < 4 {
         return false;

@@ -379,7 +379,8 @@ mod tests {
         let file = KeyFile::new(dir.path().join("new/KEYS"));
         assert!(matches!(file.read(), Ok(None)));
         assert!(matches!(file.revision(), Ok(None)));
-        let (one, two) = (key("one"), key("two"));
+        let one = key("one");
+        let two = key("two");
         file.add(one.clone()).expect("added");
         let first = file.revision().expect("there");
         file.add(two.clone()).expect("added");

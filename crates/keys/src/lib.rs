@@ -164,7 +164,8 @@ mod tests {
             };
             new.make().expect("a key")
         };
-        let (keys, (limited, text)) = (Keys::default(), make("limited", 1));
+        let keys = Keys::default();
+        let (limited, text) = make("limited", 1);
         let find = || keys.find(text.reveal().as_bytes(), || 0).expect("found");
         keys.set(vec![limited.clone()]);
         assert!(find().take_request().is_ok() && find().take_request().is_ok());

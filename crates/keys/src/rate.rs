@@ -83,7 +83,10 @@ mod tests {
             per_s in 1..1_000u64,
             requests in prop::collection::vec((0..500u64, 1..300u64), 1..200),
         ) {
-            let (rate, mut now, mut used, mut largest) = (Rate::new(per_s), Duration::ZERO, 0, 0);
+            let rate = Rate::new(per_s);
+            let mut now = Duration::ZERO;
+            let mut used = 0;
+            let mut largest = 0;
             for (pause_ms, count) in requests {
                 now += Duration::from_millis(pause_ms);
                 if rate.take(count, now).is_ok() {

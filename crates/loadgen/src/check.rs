@@ -43,7 +43,8 @@ pub(super) struct Checked {
 impl Checked {
     /// Fails if a count is wrong.
     pub(super) fn verdict(self) -> Result<(), BenchError> {
-        let (wrong, tenants) = (self.wrong, self.tenants);
+        let wrong = self.wrong;
+        let tenants = self.tenants;
         let wrong = |example| BenchError::Wrong {
             wrong,
             tenants,
@@ -76,7 +77,8 @@ async fn exact_counts(client: &PublicClient, tenants: &[String]) -> Result<Vec<u
         let answer = client.counts_with(&params).await;
         let error = match answer {
             Ok(rows) if rows.len() != tenants.len() => {
-                let (found, expected) = (rows.len(), tenants.len());
+                let found = rows.len();
+                let expected = tenants.len();
                 let why = format!("{} for {expected}", counted(found, "count"));
                 return Err(ClientError::Unexpected(why).into());
             }

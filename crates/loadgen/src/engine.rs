@@ -53,7 +53,8 @@ pub(super) fn run(
     recipe: Recipe,
     window: Window,
 ) -> Result<LoadResult, BenchError> {
-    let (connections, threads) = (recipe.options.connections, recipe.options.threads);
+    let connections = recipe.options.connections;
+    let threads = recipe.options.threads;
     let open = recipe.options.rate.map(|rate| OpenLoop {
         schedule: Schedule::new(rate, &window),
         due: Semaphore::new(0),
@@ -71,7 +72,8 @@ pub(super) fn run(
     });
     let (connecting, failures) = mpsc::channel();
     let spawn = |number| {
-        let (shared, connecting) = (shared.clone(), connecting.clone());
+        let shared = shared.clone();
+        let connecting = connecting.clone();
         let drive = move || drive(&shared, number, connecting);
         thread::Builder::new().name("bench".to_owned()).spawn(drive)
     };
@@ -161,7 +163,8 @@ fn connect(
     shared: &Shared,
     number: u32,
 ) -> Result<Vec<(u32, HttpConnection)>, BenchError> {
-    let (options, address) = (&shared.recipe.options, &shared.address);
+    let options = &shared.recipe.options;
+    let address = &shared.address;
     let connect = async |index| {
         let failed = |why: String| BenchError::NoAnswer(format!("{address}: {why}"));
         let connecting = HttpConnection::connect(address, options.timeout_ms);

@@ -74,7 +74,8 @@ fn tenths(number: f64) -> f64 {
 /// The result of the check, in one sentence.
 fn check_summary(checked: &Checked) -> String {
     const IN_DOUBT: &str = "all acknowledged items and some of those in doubt";
-    let (tenants, wrong) = (grouped(checked.tenants), grouped(checked.wrong));
+    let tenants = grouped(checked.tenants);
+    let wrong = grouped(checked.wrong);
     match (checked.tenants, checked.wrong, checked.exact) {
         (1, 0, true) => "The tenant's count is exact.".to_owned(),
         (1, 0, false) => format!("The tenant's count includes {IN_DOUBT}."),
@@ -122,7 +123,8 @@ impl<'a> Report<'a> {
         settled: Option<Duration>,
         checked: Option<&'a Checked>,
     ) -> Self {
-        let (stats, measured) = (&run.stats, run.measured.as_secs_f64());
+        let stats = &run.stats;
+        let measured = run.measured.as_secs_f64();
         let at = |quantile| stats.latency.value_at_quantile(quantile);
         let settled_rate = |time: Duration| per_second(stats.acked_in_all(), time.as_secs_f64());
         Self {

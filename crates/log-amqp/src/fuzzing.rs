@@ -30,7 +30,8 @@ pub fn division_again(bytes: &[u8]) -> Option<Vec<u8>> {
 pub fn announcement_again(bytes: &[u8]) -> Option<Vec<u8>> {
     let message = read(bytes)?;
     let again = serde_json::to_vec(&message).ok();
-    let (mut nodes, now) = (Nodes::default(), Instant::now());
+    let mut nodes = Nodes::default();
+    let now = Instant::now();
     note(&mut nodes, message, now, now);
     known_counters(&nodes);
     again

@@ -215,7 +215,8 @@ fn not_utf8_in_line(valid_bytes: usize) -> String {
 
 /// Returns what is wrong, and its line and column in the body; both are 0 if unknown.
 fn placed(error: &serde_json::Error, skipped: usize) -> (String, usize, usize) {
-    let (line, column) = (error.line(), error.column());
+    let line = error.line();
+    let column = error.column();
     let text = error.to_string();
     let place = format!(" at line {line} column {column}");
     let what = text.strip_suffix(&place).unwrap_or(&text).to_owned();

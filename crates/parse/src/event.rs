@@ -64,7 +64,8 @@ impl FieldName for Name {
 
 impl EventParser {
     pub(crate) fn new(now: i64) -> Self {
-        let (clock, sightings) = (Clock { now, zone: None }, Grouper::default());
+        let clock = Clock { now, zone: None };
+        let sightings = Grouper::default();
         Self { clock, sightings }
     }
 }

@@ -216,7 +216,9 @@ proptest! {
         sent in prop::collection::vec((event(), 0..6), 0..30),
     ) {
         let spoiled = [("time", json!(null)), ("value", json!(1)), ("id", json!(""))];
-        let (mut objects, mut valid, mut invalid) = (Vec::new(), Vec::new(), Vec::new());
+        let mut objects = Vec::new();
+        let mut valid = Vec::new();
+        let mut invalid = Vec::new();
         for (index, (event, fault)) in sent.into_iter().enumerate() {
             let mut object = json!({"tenant": event.0, "id": event.1, "time": event.2});
             match spoiled.get(fault as usize) {

@@ -181,7 +181,8 @@ impl Findings {
     pub fn warnings(&self) -> Vec<String> {
         let sentence = |(reason, finding): (Reason, &Finding)| {
             let field = finding.field.as_deref().unwrap_or("time");
-            let (index, advice) = (finding.index, reason.advice);
+            let index = finding.index;
+            let advice = reason.advice;
             match finding.items() {
                 1 => format!("{field}, in the item at index {index}: {advice}"),
                 items => format!("{field}, in {items} items from index {index} on: {advice}"),

@@ -123,7 +123,8 @@ impl<'a> Ignored<'a> {
             let is_values = name.eq_ignore_ascii_case("values");
             if suspects.reading.is_none() || is_values {
                 suspects.has_values |= is_values && has_number(json);
-                let (name, sign) = (name.clone(), Sign::Name);
+                let name = name.clone();
+                let sign = Sign::Name;
                 suspects.reading = Some(Suspect { name, sign });
             }
         }

@@ -89,7 +89,8 @@ impl ElementParser for NamedParser<'_> {
             ["id", "tenant"].map(|field| Search::new(self.names.path(field), None));
         let mut time = Search::new(self.names.path("time"), self.clock);
         let has_times = self.clock.is_some();
-        let (mut ignored, mut has_specversion) = (Ignored::default(), false);
+        let mut ignored = Ignored::default();
+        let mut has_specversion = false;
         while let Some(name) = next_name::<A, UNPAIRED>(&mut object)? {
             let json = object.next_value::<&RawValue>()?.get();
             has_specversion |= name == "specversion";
@@ -108,7 +109,8 @@ impl ElementParser for NamedParser<'_> {
     }
 
     fn take(&mut self, fields: &NamedFields<'_>, place: ItemLocation, faults: &mut Faults<'_>) {
-        let (names, clock) = (self.names, self.clock);
+        let names = self.names;
+        let clock = self.clock;
         // Its `id` alone would count beside its `source` and `id`.
         if fields.has_specversion && clock.is_some() && names.id_field.is_none() {
             return faults.of_field(place, "specversion", &OTHER_TYPE);

@@ -39,7 +39,8 @@ fn read(names: &FieldNames, body: &str) -> Result<Items, ParseError> {
 
 /// What parsing finds, if invalid items refuse the body or not.
 fn found(partial: bool, spec: &BodySpec, body: &str) -> Findings {
-    let (mut findings, mut room) = (Findings::default(), |_| true);
+    let mut findings = Findings::default();
+    let mut room = |_| true;
     let invalid = if partial {
         Invalid::IsLeftOut(&mut room)
     } else {
@@ -204,7 +205,8 @@ fn findings_do_not_grow_with_the_tenants() {
 
 #[test]
 fn fields_that_may_be_times_or_amounts_get_warnings() {
-    let (events, items) = (&of_events(JSON), &of_dated_items());
+    let events = &of_events(JSON);
+    let items = &of_dated_items();
     for (dated, fields, expected) in [
         (events, r#""signup_date":1746100800"#, &["signup_date"][..]),
         (

@@ -205,7 +205,8 @@ mod tests {
             mapping: Some(Box::new(mapping)),
             ..BodySpec::new(PostKind::Readings, JSON, 1)
         };
-        let (open, close) = (r#""a":{"#.repeat(DEPTH), "}".repeat(DEPTH));
+        let open = r#""a":{"#.repeat(DEPTH);
+        let close = "}".repeat(DEPTH);
         let body = format!(r#"{{"tenant":"t","id":1,{open}"x":1,"y":2,"z":"u"{close}}}"#);
         let usual = r#"{"tenant":"t","id":1,"values":{"x":1,"y":2},"dimensions":{"z":"u"}}"#;
         let read = |spec: &BodySpec, body: &str| {

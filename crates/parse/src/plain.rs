@@ -55,7 +55,8 @@ impl<'a> Scanner<'a> {
                 return Some((scanner.scalar()?, 0..0));
             }
             scanner.at -= 1;
-            let (begin, first) = (scanner.at, nested.len());
+            let begin = scanner.at;
+            let first = nested.len();
             scanner.members(Self::scalar, |name, json| {
                 (nested.len() < nested.capacity()).then(|| nested.push((name, json)))
             })?;
@@ -77,7 +78,8 @@ impl<'a> Scanner<'a> {
         loop {
             let name = self.skip(b'"').then(|| self.rest_of_string())??;
             self.skip(b':').then_some(())?;
-            let (json, has_more) = (value(self)?, self.skip(b','));
+            let json = value(self)?;
+            let has_more = self.skip(b',');
             // Only the following delimiter proves that a number was scanned to its end.
             (has_more || self.skip(b'}')).then_some(())?;
             take(name, json)?;
@@ -100,13 +102,11 @@ impl<'a> Scanner<'a> {
         let Some(fraction) = rest.strip_prefix(b".") else {
             return Some(json);
         };
-        let (begin, digits) = (
-            self.at - json.len(),
-            fraction
-                .iter()
-                .take_while(|byte| byte.is_ascii_digit())
-                .count(),
-        );
+        let begin = self.at - json.len();
+        let digits = fraction
+            .iter()
+            .take_while(|byte| byte.is_ascii_digit())
+            .count();
         self.at += 1 + digits;
         self.text.get(begin..self.at).filter(|_| digits > 0)
     }

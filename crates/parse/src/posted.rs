@@ -49,7 +49,8 @@ fn rivals<'r>(readings: &'r [&mut PostedReading]) -> Vec<Option<Rival>> {
         })
     };
     // A spool may hold a reading twice. Both copies rank as the first.
-    let (mut first, mut winners) = (HashMap::new(), HashMap::new());
+    let mut first = HashMap::new();
+    let mut winners = HashMap::new();
     for reading in readings {
         first.entry(&reading.group).or_insert(reading.index);
         for (meter, revision) in meters(reading) {

@@ -122,7 +122,8 @@ impl<'r> ReadingParser<'r> {
     where
         'r: 'f,
     {
-        let (names, clock) = (self.rules.names, self.rules.clock());
+        let names = self.rules.names;
+        let clock = self.rules.clock();
         let (tenant, id, time) = match (&mut self.cloud_events, &fields.attributes) {
             (Some(parser), Some(event)) => {
                 let (tenant, _) = parser.check(event, place, faults)?;
@@ -218,7 +219,8 @@ impl ReadingRules<'_> {
         keep: impl FnOnce(&VersionDraft<'_, Cow<'_, str>>) -> T,
     ) -> Option<T> {
         let values = &self.mapping.values;
-        let (mut amounts, mut texts) = (Named::new(), Named::new());
+        let mut amounts = Named::new();
+        let mut texts = Named::new();
         let mut reader = Members {
             place,
             faults,
@@ -320,8 +322,9 @@ impl ElementParser for ReadingParser<'_> {
     #[inline]
     fn read_plain<'a>(&self, scanner: &mut Scanner<'a>) -> Option<ReadingFields<'a>> {
         self.is_usual.then_some(())?;
-        let (mut fields, mut id, mut tenant) =
-            (ReadingFields::default(), Written::Missing, Written::Missing);
+        let mut fields = ReadingFields::default();
+        let mut id = Written::Missing;
+        let mut tenant = Written::Missing;
         let scanned = &mut fields.scanned;
         scanned.members.reserve_exact(VALUES_MAX + DIMENSIONS_MAX);
         scanner.nested_object(&mut scanned.members, |name, json, members| {
@@ -366,7 +369,8 @@ impl ElementParser for ReadingParser<'_> {
             let why = if is_other_case { OTHER_CASE } else { UNKNOWN };
             return faults.of_reading(place, &[shortened(name)], &why);
         }
-        let (was_refused, kept) = (faults.refuse_all(), &mut self.kept);
+        let was_refused = faults.refuse_all();
+        let kept = &mut self.kept;
         let revision = (self.rules).version(fields, time_ms, (place, faults), |version| {
             (!was_refused).then(|| {
                 kept.add(tenant, &id, version);

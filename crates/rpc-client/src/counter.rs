@@ -127,7 +127,8 @@ impl RemoteCounter {
             // Boxed to keep the future of a plain count small.
             return Box::pin(self.look_up(query, requirement, deadline)).await;
         };
-        let (query, mut requirement) = (CountsQuery(Arc::clone(tenants)), requirement.clone());
+        let query = CountsQuery(Arc::clone(tenants));
+        let mut requirement = requirement.clone();
         let at_once = self.is_known(&requirement.batches) || requirement.wait.is_zero();
         let (batcher, wait_max) = if at_once {
             (&self.batchers.at_once, Duration::ZERO)
@@ -544,8 +545,10 @@ mod tests {
         let wait = Duration::from_millis(300);
         let started = Instant::now();
         let counts = counts(&stalled, required(1, wait));
-        let (tenant, hash) = (tenant("a"), ItemHash::of_id("1"));
-        let (query, requirement) = (ContainsQuery { tenant, hash }, required(1, wait));
+        let tenant = tenant("a");
+        let hash = ItemHash::of_id("1");
+        let query = ContainsQuery { tenant, hash };
+        let requirement = required(1, wait);
         let contains = stalled.read(&query, &requirement);
         let (counts, status, contains) = tokio::join!(counts, stalled.status(), contains);
         let failed = [counts.err(), status.err(), contains.err()];

@@ -173,7 +173,8 @@ fn gather<L: Lane>(
     max: Size,
     mut next: impl FnMut() -> Option<PendingQuery<L>>,
 ) -> (Vec<PendingQuery<L>>, Option<PendingQuery<L>>) {
-    let (mut total, mut group) = (Size::default(), Vec::new());
+    let mut total = Size::default();
+    let mut group = Vec::new();
     let mut candidate = Some(first);
     while let Some(pending) = candidate {
         if !pending.reply.is_closed() {

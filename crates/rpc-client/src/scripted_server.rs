@@ -36,7 +36,9 @@ pub(crate) async fn scripted_server() -> ScriptedServer {
     let gates = [&let_go, &let_waiting_go].map(Arc::clone);
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let (saw, counted, gates) = (saw.clone(), Arc::clone(&counted), gates.clone());
+            let saw = saw.clone();
+            let counted = Arc::clone(&counted);
+            let gates = gates.clone();
             tokio::spawn(async move {
                 while let Some(group) = read_group(&mut stream).await {
                     counted.fetch_add(1, Ordering::Relaxed);

@@ -283,7 +283,9 @@ async fn ask_all(
     remote: &RemoteCounter,
     requirement: &ReadRequirement,
 ) -> [Result<Coverage, QueryError>; 3] {
-    let (counts, contains, list) = (counts_of(&["a"]), contains("1"), first_tenant());
+    let counts = counts_of(&["a"]);
+    let contains = contains("1");
+    let list = first_tenant();
     let (counts, contains, list) = tokio::join!(
         remote.read(&counts, requirement),
         remote.read(&contains, requirement),
@@ -367,7 +369,8 @@ async fn counters_of_one_node_share_a_request_and_answer_for_themselves() {
         let name = CounterName::new(name).expect("allowed");
         RemoteCounter::one_of_several(name, &url, secret(SECRET), &client).expect("a URL")
     });
-    let (query, anything) = (CountsQuery([tenant("t")].into()), Default::default());
+    let query = CountsQuery([tenant("t")].into());
+    let anything = Default::default();
     let read = remotes.iter().map(|remote| remote.read(&query, &anything));
     let read = futures_util::future::join_all(read).await.into_iter();
     let counts: Vec<_> = read.map(|answer| Ok(answer?.value.0[0])).collect();
@@ -454,12 +457,12 @@ async fn an_older_node_answers_sums_but_no_look_up_of_items() {
     *proxy.missing.lock() = Some("items");
     let older = proxy.url.clone();
     for (url, is_older) in [(url, false), (older, true)] {
-        let (remote, nothing) = (
-            remote("c1", &url, secret(SECRET)),
-            ReadRequirement::default(),
-        );
-        let (items, key) = (Default::default(), None);
-        let (items, sum) = (ItemsQuery { items, key }, meter_query(Aggregate::Sum));
+        let remote = remote("c1", &url, secret(SECRET));
+        let nothing = ReadRequirement::default();
+        let items = Default::default();
+        let key = None;
+        let items = ItemsQuery { items, key };
+        let sum = meter_query(Aggregate::Sum);
         let error = remote.read(&items, &nothing).await.err();
         assert_eq!(error == Some(QueryError::Unknown), is_older, "{error:?}");
         assert_eq!(remote.read(&sum, &nothing).await.map(drop), Ok(()));

@@ -48,7 +48,8 @@ pub trait Replica: AnswersAll {
 /// # Errors
 /// If the counter does not answer.
 pub async fn erased_tenants(replica: &dyn Replica) -> Result<ErasedTenants, QueryError> {
-    let (mut listed, mut after) = (ErasedTenants::default(), None);
+    let mut listed = ErasedTenants::default();
+    let mut after = None;
     loop {
         let page = replica.erasure(ErasureRequest::List(after)).await?;
         after = page.tenants.get(ERASED_PAGE_MAX - 1).cloned();

@@ -105,16 +105,15 @@ impl<'a> Sorter<'a> {
         }
         let Some(file) = self.file.take().map(|file| Rc::new(file.into_inner())) else {
             self.sort();
-            let (arena, slots) = (self.arena, self.slots.into_iter());
+            let arena = self.arena;
+            let slots = self.slots.into_iter();
             return Ok(Box::new(
                 slots.map(move |(_, bytes)| Ok(arena[bytes].to_vec())),
             ));
         };
         let open = |range| BufReader::with_capacity(READ_BYTES, Run(Rc::clone(&file), range));
-        let (mut runs, mut heads) = (
-            Vec::from_iter(self.runs.into_iter().map(open)),
-            BinaryHeap::new(),
-        );
+        let mut runs = Vec::from_iter(self.runs.into_iter().map(open));
+        let mut heads = BinaryHeap::new();
         for (number, run) in runs.iter_mut().enumerate() {
             heads.extend(next_in(run)?.map(|record| Reverse((record, number))));
         }

@@ -66,7 +66,8 @@ mod tests {
     #[test]
     fn no_write_exceeds_the_limit_of_dirty_bytes() {
         let file = File::options().write(true).open("/dev/null").unwrap();
-        let (mut writer, limit) = (SyncingWriter::new(file), DIRTY_BYTES_MAX as usize);
+        let mut writer = SyncingWriter::new(file);
+        let limit = DIRTY_BYTES_MAX as usize;
         let bytes = vec![0; 2 * limit];
         let written = [7, 2 * limit, 2 * limit, 7].map(|len| writer.write(&bytes[..len]).unwrap());
         assert_eq!(written, [7, limit - 7, limit, 7]);

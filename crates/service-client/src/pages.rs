@@ -114,7 +114,8 @@ impl<L: List> Pages<'_, L> {
     /// takes too much time or memory ends with 5xx or is not exact, so the retry asks for a smaller
     /// one.
     async fn attempt(&self) -> Result<L::Page, ClientError> {
-        let (api, cursor) = (&self.service.api, self.cursor.as_deref());
+        let api = &self.service.api;
+        let cursor = self.cursor.as_deref();
         loop {
             let limit = self.limit.load(Ordering::Relaxed);
             let error = match self.list.read(api, cursor, limit).await {

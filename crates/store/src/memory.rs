@@ -181,7 +181,8 @@ impl Items {
             }
         }
         places.retain(|hash, _| !self.has(&tenant.voids(), hash));
-        let (last, window) = (period.buckets(), shape.window());
+        let last = period.buckets();
+        let window = shape.window();
         for places in places.values().filter(|places| !places.contains(&0)) {
             let has = |first: usize, last: usize| places.range(first..=last).next().is_some();
             let is_new = |at: usize| places.first() == Some(&at);
@@ -286,7 +287,8 @@ impl Store for MemoryStore {
         let erased = Arc::clone(self.shared.committed.read().erased());
         let horizon = self.shared.committed.read().horizon();
         let known = self.shared.items.read();
-        let (mut added, mut place) = (0, 0);
+        let mut added = 0;
+        let mut place = 0;
         self.misses.clear();
         for items in items {
             if self.staged.drops(&erased, &items.tenant) {

@@ -86,7 +86,8 @@ pub fn encode(OriginFile { origin, needs_keys }: &OriginFile) -> Vec<u8> {
 pub fn split(bytes: &[u8]) -> Option<(OriginFile, &[u8])> {
     let needs_keys = bytes.starts_with(&WITH_KEYS.start());
     let mut cursor = Cursor::new(bytes.strip_prefix(&*format_of(needs_keys).start())?);
-    let (partition, partitioning) = (Partition(cursor.u16()?), Partitioning::new(cursor.u16()?)?);
+    let partition = Partition(cursor.u16()?);
+    let partitioning = Partitioning::new(cursor.u16()?)?;
     let ids = (0..cursor.u8()?).map(|_| cursor.u128().map(ServiceId));
     let service = ids.collect::<Option<Vec<_>>>()?.into();
     let restored = if cursor.bool()? {

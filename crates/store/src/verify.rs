@@ -77,11 +77,10 @@ impl Recount {
         (partition, partitioning): (Partition, Partitioning),
     ) {
         let tenant = items.tenant.as_str();
-        let (of_name, of_tenant) = (
-            name_hash(tenant, STORED_SEEDS),
-            partitioning.of_tenant(tenant),
-        );
-        let (kind, keys) = (items.tenant.kind(), items.hashes.len() as u64);
+        let of_name = name_hash(tenant, STORED_SEEDS);
+        let of_tenant = partitioning.of_tenant(tenant);
+        let kind = items.tenant.kind();
+        let keys = items.hashes.len() as u64;
         self.horizon = self.horizon.max(items.tenant.horizon().unwrap_or_default());
         match kind {
             GroupKind::Horizon => self.horizons += keys,
@@ -221,10 +220,8 @@ pub fn finer_part(
     partitioning: Partitioning,
 ) -> Result<Option<(Partition, Partitioning)>, StoreError> {
     let finer = (partitioning.count() + 1..).map_while(Partitioning::new);
-    let (mut candidates, mut sampled) = (
-        Vec::from_iter(finer.map(|partitioning| (None, partitioning))),
-        0,
-    );
+    let mut candidates = Vec::from_iter(finer.map(|partitioning| (None, partitioning)));
+    let mut sampled = 0;
     for group in reader.snapshot()?.items {
         let group = group?;
         let sample = group

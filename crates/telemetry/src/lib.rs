@@ -308,7 +308,8 @@ mod tests {
         for metric in ALL {
             let kind = format!("{:?}", metric.kind).to_lowercase();
             let labels = metric.labels.join(", ");
-            let (name, help) = (metric.name, metric.help);
+            let name = metric.name;
+            let help = metric.help;
             writeln!(table, "| `{name}` | {kind} | {labels} | {help} |").expect("a text");
         }
         let documented = include_str!("../../../docs/reference/metrics.md");

@@ -72,7 +72,8 @@ pub fn size(
 ) -> impl Fn(&str) -> Result<usize, String> + Clone + Send + Sync + 'static {
     move |text| {
         let bytes = quantity(text, SIZES, unit).map(|bytes| bytes as usize);
-        let (min, max) = (*range.start() as f64, *range.end() as f64);
+        let min = *range.start() as f64;
+        let max = *range.end() as f64;
         let allowed = || {
             format!(
                 "it must be a size from {} to {}",
@@ -156,10 +157,8 @@ mod tests {
     #[test]
     fn times_have_the_unit_of_their_setting_unless_they_name_one() {
         let hour = Duration::from_secs(3600);
-        let (ms, s) = (
-            time("ms", Duration::ZERO..=hour),
-            time("s", Duration::ZERO..=hour),
-        );
+        let ms = time("ms", Duration::ZERO..=hour);
+        let s = time("s", Duration::ZERO..=hour);
         for (text, as_ms, as_s) in [
             ("30s", 30_000, 30_000),
             ("500", 500, 500_000),
@@ -178,7 +177,8 @@ mod tests {
 
     #[test]
     fn numbers_are_within_their_range() {
-        let (small, part) = (whole::<u16>(1..=10_000), decimal(0.0..=1.0));
+        let small = whole::<u16>(1..=10_000);
+        let part = decimal(0.0..=1.0);
         assert_eq!((small("10000"), part("0.5")), (Ok(10_000), Ok(0.5)));
         for text in ["0", "10001", "-5", "1.5", "x", ""] {
             let allowed = "it must be a whole number from 1 to 10000";

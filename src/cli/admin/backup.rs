@@ -139,12 +139,11 @@ impl io::Write for Streamed<'_> {
 
 /// Repeats the backup until it is complete, or an outage has lasted longer than `--retry-for-s`.
 async fn into_directory(args: &BackupArgs, progress: &Progress) -> Result<Copied, CopyError> {
-    let (from, to) = (
-        (args.node.url.as_str(), args.counter.as_ref()),
-        Path::new(&args.to),
-    );
+    let from = (args.node.url.as_str(), args.counter.as_ref());
+    let to = Path::new(&args.to);
     let secret = args.secret.cluster_secret_file.as_ref();
-    let (mut outage, mut broken_transfers) = (None, 0);
+    let mut outage = None;
+    let mut broken_transfers = 0;
     loop {
         let received = |bytes| show_received(progress, bytes);
         let attempt = back_up(from, secret, args.rate, to, outage.is_some(), received);
@@ -158,7 +157,8 @@ async fn into_directory(args: &BackupArgs, progress: &Progress) -> Result<Copied
             }
             Err((error, _)) => return Err(error),
         };
-        let (limit, is_new) = (args.retry.limit(), outage.is_none());
+        let limit = args.retry.limit();
+        let is_new = outage.is_none();
         let retries = outage.get_or_insert_with(|| Retries::new(limit));
         let Ok(delay) = retries.after(ClientError::NoAnswer(String::new())) else {
             return Err(error);
@@ -188,7 +188,8 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<bool, CopyError> {
     } else {
         TornBackup::Refuse
     };
-    let (to, memory_bytes) = (&args.store.dir.data_dir, args.store.memory_mb);
+    let to = &args.store.dir.data_dir;
+    let memory_bytes = args.store.memory_mb;
     let copied = headcount_backup::restore(from, to, memory_bytes, counter, torn)?;
     if args.json {
         return Ok(print_as_json(&copied));

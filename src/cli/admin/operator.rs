@@ -78,7 +78,8 @@ pub(crate) async fn skip_poison(args: &SkipPoisonArgs) -> Result<bool, OperatorE
 /// Deletes a counter's queue and declares it again. Returns whether it did.
 pub(crate) async fn remake_queue(args: &RemakeQueueArgs) -> Result<bool, OperatorError> {
     let name = &args.counter.name;
-    let (counter, yes) = (name.clone(), args.yes);
+    let counter = name.clone();
+    let yes = args.yes;
     let ask = move |faults: &[String]| {
         let found = match faults {
             [] => format!("Nothing is wrong with the queue of counter {counter}."),
@@ -200,7 +201,8 @@ fn one_range(plan: &LossPlan, epoch: &str, range: &str) -> Result<LossRequest, S
         text.parse::<u64>()
             .map_err(|_| format!("{range} is not a range: it must be FROM-TO, such as 4-7"))
     };
-    let (first, last) = (parse(first)?, parse(last)?);
+    let first = parse(first)?;
+    let last = parse(last)?;
     let planned = |loss: &&Loss| {
         loss.epoch == Epoch(number) && loss.first <= first && last <= loss.last && first <= last
     };

@@ -26,7 +26,8 @@ pub(crate) fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionErr
         }
         bar.set_position(done);
     };
-    let (from, memory_bytes) = (&args.store.dir.data_dir, args.store.memory_mb);
+    let from = &args.store.dir.data_dir;
+    let memory_bytes = args.store.memory_mb;
     let found = repartition::repartition(from, &args.to, args.into, memory_bytes, progress);
     bar.finish_and_clear();
     let found = found?;

@@ -100,7 +100,8 @@ fn findings(salvaged: &Salvaged, found: &Recount) -> String {
         );
         let _ = writeln!(text, "{doubled}.");
     }
-    let (restored, events) = (salvaged.items_restored, salvaged.sightings_lost);
+    let restored = salvaged.items_restored;
+    let events = salvaged.sightings_lost;
     if restored > 0 {
         let or = if found.voids > 0 { " or voids" } else { "" };
         let restored = counted_as(
@@ -128,7 +129,8 @@ fn summary(
     to: &Path,
     memory_bytes: usize,
 ) -> Result<String, DirError> {
-    let (mut text, mut readings) = (findings(salvaged, found), found.reading_ids);
+    let mut text = findings(salvaged, found);
+    let mut readings = found.reading_ids;
     for (tenant, lost) in repair::lost_readings(to, memory_bytes)? {
         let _ = writeln!(
             text,
@@ -168,7 +170,9 @@ fn summary(
         (false, _) => "events",
     };
     let loss = loss(lost, kind, !salvaged.damaged.is_empty(), others);
-    let (to, items, tenants) = (to.display(), found.items, counted(found.tenants, "tenant"));
+    let to = to.display();
+    let items = found.items;
+    let tenants = counted(found.tenants, "tenant");
     let held = items_and_readings(items, readings);
     Ok(format!("{text}{to} has {held} of {tenants}; {loss}\n"))
 }

@@ -134,9 +134,12 @@ impl ClusterStatus {
             nodes_and_growth,
             client.flagged()
         );
-        let (why_not_writes, why_not_reads) = (reason(writes)?, reason(reads)?);
-        let (nodes, now_ms) = (nodes?, Timestamp::now().as_millisecond().unsigned_abs());
-        let (certificates, counters) = (certificate_notes(&nodes, now_ms), nodes.counters);
+        let why_not_writes = reason(writes)?;
+        let why_not_reads = reason(reads)?;
+        let nodes = nodes?;
+        let now_ms = Timestamp::now().as_millisecond().unsigned_abs();
+        let certificates = certificate_notes(&nodes, now_ms);
+        let counters = nodes.counters;
         Ok(Self {
             certificates,
             wrong_clock: nodes.wrong_clock,
@@ -392,7 +395,8 @@ fn flagged(rows: &[FlaggedItems]) -> String {
         let all = || rows[at..].iter().filter(|row| same(row, latest));
         let unit = if latest.posts > 0 { "posts" } else { "items" };
         let count = HumanCount(all().map(|row| row.items + row.posts).sum());
-        let (outcome, reason) = (latest.outcome.replace('-', " "), &latest.reason);
+        let outcome = latest.outcome.replace('-', " ");
+        let reason = &latest.reason;
         let mut parts = vec![format!("{unit} {outcome} ({reason}): {count}")];
         parts.push(format!("last {} s ago", latest.last_ms_ago / 1_000));
         parts.extend(latest.field.as_ref().map(|field| format!("field {field}")));

@@ -61,7 +61,8 @@ impl Listing {
 
     /// The error of a page that has failed after `listed` rows.
     pub(crate) fn broken_off(&self, listed: u64, error: ClientError) -> ListError {
-        let (Wording { whole, row, .. }, why) = (&self.wording, ListError::from(error));
+        let Wording { whole, row, .. } = &self.wording;
+        let why = ListError::from(error);
         match listed {
             0 => why,
             _ => ListError(format!(

@@ -43,8 +43,10 @@ struct State {
 /// # Errors
 /// Nothing was closed.
 pub(crate) async fn close(args: &CloseArgs) -> Result<bool, CloseError> {
-    let (progress, json) = (Arc::new(Progress::after_delay(args.json)), args.json);
-    let (shown, state) = (Arc::clone(&progress), Mutex::new(State::default()));
+    let progress = Arc::new(Progress::after_delay(args.json));
+    let json = args.json;
+    let shown = Arc::clone(&progress);
+    let state = Mutex::new(State::default());
     let tell = move |event: Event<'_>| {
         let mut state = state.lock();
         match event {
@@ -58,7 +60,8 @@ pub(crate) async fn close(args: &CloseArgs) -> Result<bool, CloseError> {
     let shown = Arc::clone(&progress);
     let on_wait = move |text: &str| shown.suspend(|| warn(text, json));
     let service = connect(&args.node, &args.key, args.retry.retry_for_s, on_wait);
-    let (service, options) = (service.map_err(Error::Service)?, args.options());
+    let service = service.map_err(Error::Service)?;
+    let options = args.options();
     let closing = headcount_books::close(&service, &options, tell);
     let closed = progress.during(closing).await;
     progress.clear();

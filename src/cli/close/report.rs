@@ -44,10 +44,8 @@ pub(super) fn warnings(manifest: &Manifest) -> Vec<String> {
 /// Says from when the closing's new meters are billed, if it has any.
 pub(super) fn added(closing: &Closing) -> Option<String> {
     let from = &closing.manifest.period.from;
-    let (from, meters) = (
-        date(from).unwrap_or(from),
-        first_names(closing.added.iter()),
-    );
+    let from = date(from).unwrap_or(from);
+    let meters = first_names(closing.added.iter());
     (!closing.added.is_empty()).then(|| format!("Billed from {from} on, and not before: {meters}"))
 }
 
@@ -128,8 +126,10 @@ fn print_table(closing: &Closing, heading: &str, is_adjustment: bool) -> Result<
             .as_ref()
             .is_ok_and(|total| total.adjustment != is_adjustment)
     };
-    let (mut widths, mut sums) = (Widths::default(), BTreeMap::<_, (Decimal, i64)>::new());
-    let (mut first, mut has_several) = (None, false);
+    let mut widths = Widths::default();
+    let mut sums = BTreeMap::<_, (Decimal, i64)>::new();
+    let mut first = None;
+    let mut has_several = false;
     for total in closing.totals()?.filter(is_shown) {
         let total = total?;
         has_several |= *first.get_or_insert_with(|| total.tenant.clone()) != total.tenant;

@@ -146,7 +146,8 @@ async fn list(
 ) -> Result<bool, ListError> {
     let service = args.connect(json, progress)?;
     let terminal = std::io::stdout().is_terminal();
-    let (mut listed, mut listing) = (0, Listing::new(WORDING));
+    let mut listed = 0;
+    let mut listing = Listing::new(WORDING);
     // Print the header with the first page, so that a failure never looks like an empty list.
     let mut head = format.head();
     let mut has_items = false;

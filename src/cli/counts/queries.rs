@@ -170,7 +170,8 @@ pub(crate) fn verify(store: &StoreArgs) -> Result<bool, DirError> {
 }
 
 fn verify_stores(store: &StoreArgs) -> Result<bool, DirError> {
-    let (data_dir, memory_bytes) = (&store.dir.data_dir, store.memory_mb);
+    let data_dir = &store.dir.data_dir;
+    let memory_bytes = store.memory_mb;
     let backup = FoundBackup::at(data_dir)?;
     for warning in backup.iter().flat_map(|backup| &backup.warnings) {
         warn(warning, false);
@@ -253,7 +254,8 @@ fn verify_store(
     let mut text = String::new();
     for difference in &report.differences {
         let name = &difference.tenant;
-        let (stored, recounted) = (difference.stored, difference.recounted);
+        let stored = difference.stored;
+        let recounted = difference.recounted;
         let _ = writeln!(text, "{name}\tcount {stored}\trecounted {recounted}");
     }
     let verdict = match report.differences.len() {

@@ -111,7 +111,8 @@ impl SourceBatch {
 
     /// Returns the batch without the items at these indexes.
     pub(super) fn without(&self, indexes: &BTreeSet<usize>) -> Self {
-        let (mut lines, mut body) = (Vec::new(), BytesMut::new());
+        let mut lines = Vec::new();
+        let mut body = BytesMut::new();
         for (index, (item, line)) in self.items().zip(&self.lines).enumerate() {
             if !indexes.contains(&index) {
                 lines.push(*line);
@@ -138,10 +139,8 @@ impl SourceBatch {
         }
         let corrects = |item: &Bytes| {
             serde_json::from_slice(item).is_ok_and(|row: Revised| {
-                let (values, dimensions) = (
-                    &mut Vec::from_iter(row.values),
-                    &mut Vec::from_iter(row.dimensions),
-                );
+                let values = &mut Vec::from_iter(row.values);
+                let dimensions = &mut Vec::from_iter(row.dimensions);
                 let version = Version::new((row.revision, 0), values, dimensions);
                 version.is_ok_and(|version| version.parts().is_correction())
             })

@@ -119,7 +119,8 @@ impl<'a> Checks<'a> {
     /// Adds the id and the tenant of a row that a spreadsheet or a person may have changed.
     #[inline]
     pub(super) fn add_names(&mut self, line: u64, id: &str, tenant: &str) -> Result<(), ReadError> {
-        let (args, place) = (&self.load.args, self.place(line));
+        let args = &self.load.args;
+        let place = self.place(line);
         self.ids.add(id, place, &args.literals);
         if args.tenant.is_some() || args.distinct_tenants {
             return Ok(());
@@ -129,15 +130,13 @@ impl<'a> Checks<'a> {
     }
 
     pub(super) fn add_unit(&mut self, line: u64, unit: Unit<'_>) -> Result<(), ReadError> {
-        let (
-            Unit {
-                tenant,
-                meter,
-                name,
-                remedy,
-            },
-            place,
-        ) = (unit, self.place(line));
+        let Unit {
+            tenant,
+            meter,
+            name,
+            remedy,
+        } = unit;
+        let place = self.place(line);
         let key = || format!("{tenant}\t{meter}");
         let added = (self.units.0).add((tenant, meter, name), (key, name), place);
         self.units.1 = remedy;
@@ -149,14 +148,12 @@ impl<'a> Checks<'a> {
     }
 
     fn unit_clash(&self, found: Disagreement) -> Clash {
-        let (
-            Disagreement {
-                key,
-                values: [unit, other],
-                places,
-            },
-            remedy,
-        ) = (found, self.units.1);
+        let Disagreement {
+            key,
+            values: [unit, other],
+            places,
+        } = found;
+        let remedy = self.units.1;
         let tenant = key.split('\t').next().unwrap_or_default();
         let words = [
             format!("the tenant {tenant:?} has an amount in {unit}, but one in {other}"),
@@ -175,7 +172,8 @@ impl<'a> Checks<'a> {
         line: u64,
         reading: &Reading<'_>,
     ) -> Result<Option<String>, ReadError> {
-        let (Load { args, amounts, .. }, place) = (self.load, self.place(line));
+        let Load { args, amounts, .. } = self.load;
+        let place = self.place(line);
         let is_void = self.load.is_void();
         if !reading.has_exact_names {
             self.add_names(line, reading.id, reading.tenant)?;
@@ -243,7 +241,8 @@ impl<'a> Checks<'a> {
     }
 
     fn find_clash(&mut self) -> io::Result<Option<Clash>> {
-        let (load, mut repeat) = (self.load, None);
+        let load = self.load;
+        let mut repeat = None;
         if let Some(repeats) = self.repeats.take() {
             let mut amounts = load.amounts.lock().clone();
             let firsts = repeats.finish(&mut amounts, || load.check_stop().is_err())?;
@@ -276,7 +275,8 @@ impl<'a> Checks<'a> {
     /// Refuses differing readings of one id, and warns of those that `--allow-conflicts` lets pass,
     /// or else of copies.
     fn judge(&self, Firsts { copy, differing }: Firsts) -> Option<Clash> {
-        let (args, is_differing) = (&self.load.args, differing.is_some());
+        let args = &self.load.args;
+        let is_differing = differing.is_some();
         let (id, places) = differing.or(copy)?;
         let left_out = self.load.amounts.lock().left_out_text();
         let other_ids = if args.value_columns.is_empty() {

@@ -283,7 +283,8 @@ impl<'a> Cutter<'a> {
     }
 
     fn warn(&mut self, line: u64, kind: Warning, example: &str) {
-        let (file, load) = (Arc::clone(&self.file), self.load);
+        let file = Arc::clone(&self.file);
+        let load = self.load;
         match kind {
             Warning::UnusedTimes if load.is_void() => {}
             // The look-up proves that the ids are those of the load.
@@ -352,7 +353,8 @@ impl<'a> Cutter<'a> {
             let shown = shown_by_item(time, &std::mem::take(&mut self.shown));
             self.note_for_check(line, [tenant, id], shown)?;
         }
-        let (start, posted) = (self.body.len(), time.filter(|_| target == PostKind::Events));
+        let start = self.body.len();
+        let posted = time.filter(|_| target == PostKind::Events);
         write_item(&mut self.body, id, tenant, posted);
         self.added(line, start, time.map(|seconds| seconds * 1_000))
     }
@@ -364,7 +366,8 @@ impl<'a> Cutter<'a> {
             PostKind::Readings
         };
         self.aim_at(line, target)?;
-        let (load, start) = (self.load, self.body.len());
+        let load = self.load;
+        let start = self.body.len();
         let of_row = self.checks.add_reading(line, &reading)?;
         let id = of_row.as_deref().unwrap_or(reading.id);
         if !load.is_void() {

@@ -59,7 +59,8 @@ impl Group {
 
 /// The first total, if most of `groups` have one.
 fn total_of_most<'g>(groups: impl ExactSizeIterator<Item = &'g Group>) -> Option<Row> {
-    let (all, mut different) = (groups.len(), Vec::new());
+    let all = groups.len();
+    let mut different = Vec::new();
     let with_total = Vec::from_iter(groups.filter(|group| group.has_total()));
     for amount in with_total.iter().flat_map(|group| &group.different) {
         note(&mut different, *amount);
@@ -92,7 +93,8 @@ struct Meter {
 impl Meter {
     fn total(&self) -> Option<Row> {
         let labelled = self.labelled.filter(|labelled| {
-            let (sum, others) = (labelled.sum, self.all.sum + -labelled.sum);
+            let sum = labelled.sum;
+            let others = self.all.sum + -labelled.sum;
             let is_no_chance = self.all.different.len() == AMOUNTS_MIN
                 && labelled.rows * ROWS_PER_SUBTOTAL_MIN <= self.rows;
             // Subtotals and a grand total have every amount twice.
@@ -116,7 +118,8 @@ pub(super) struct DatedTotals {
 impl DatedTotals {
     /// Adds a reading whose meters are those of the flags.
     pub(super) fn add(&mut self, line: u64, reading: &Reading<'_>) {
-        let (time, tenant) = (reading.time_ms, self.hasher.hash_one(reading.tenant));
+        let time = reading.time_ms;
+        let tenant = self.hasher.hash_one(reading.tenant);
         self.meters
             .resize_with(reading.values.len(), Meter::default);
         for (meter, amount) in self.meters.iter_mut().zip(reading.values) {

@@ -89,7 +89,8 @@ impl Row {
 
     fn has_lost_correction(&self, found: &ReadingLookup) -> bool {
         self.versions.counting().any(|(meter, own)| {
-            let (own, stored) = (own.parts(), found.meters.get(meter));
+            let own = own.parts();
+            let stored = found.meters.get(meter);
             let stored = stored
                 .map(|stored| &stored.revision)
                 .or(found.expired.get(meter));
@@ -99,10 +100,8 @@ impl Row {
 }
 
 fn is_same(meter: &str, own: &Version, stored: &MeterValue) -> bool {
-    let (own, time) = (
-        own.parts(),
-        parse_instant_ms(&stored.time, Numbers::Plain, None),
-    );
+    let own = own.parts();
+    let time = parse_instant_ms(&stored.time, Numbers::Plain, None);
     let dimensions = stored
         .dimensions
         .iter()

@@ -225,7 +225,8 @@ pub(super) async fn post_files(
     check: Check,
 ) -> Result<(), LoadError> {
     let load = Arc::new(Load::new(args, target, check)?);
-    let (told, retry) = (Arc::clone(&load), RetryLimits::of(args.retry_for_s));
+    let told = Arc::clone(&load);
+    let retry = RetryLimits::of(args.retry_for_s);
     let service = (!args.dry_run || check == Check::LookUp)
         .then(|| {
             connect(&args.node, &args.key, retry, move |text| {
@@ -287,7 +288,8 @@ async fn compare(
     outcome: &Result<(), LoadError>,
     signals: &mut StopSignals,
 ) {
-    let (accepted, rivals) = (load.totals.accepted.get(), load.amounts.lock().rivals());
+    let accepted = load.totals.accepted.get();
+    let rivals = load.amounts.lock().rivals();
     let reported = *load.compared.lock();
     let mut compared = reported.without(rivals);
     if is_complete(outcome) {

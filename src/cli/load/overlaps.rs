@@ -53,7 +53,8 @@ impl Overlaps {
     pub(super) fn finish(self) -> io::Result<Option<Differing>> {
         let mut differing = None;
         // For each argument that has the present instant, the sum of its ids' hashes.
-        let (mut instant, mut sums) = ([[0; 8]; 2], Vec::<(u32, u64)>::new());
+        let mut instant = [[0; 8]; 2];
+        let mut sums = Vec::<(u32, u64)>::new();
         let mut end_instant = |[_, time]: [[u8; 8]; 2], sums: &mut Vec<(u32, u64)>| {
             if let Some(&(argument, _)) = sums.iter().find(|(_, sum)| *sum != sums[0].1) {
                 let first = i64::from_be_bytes(time);
@@ -76,10 +77,8 @@ impl Overlaps {
             if own != instant {
                 end_instant(std::mem::replace(&mut instant, own), &mut sums);
             }
-            let (argument, id) = (
-                u32::from_be_bytes(fields.array()?),
-                u64::from_be_bytes(fields.array()?),
-            );
+            let argument = u32::from_be_bytes(fields.array()?);
+            let id = u64::from_be_bytes(fields.array()?);
             match sums.last_mut().filter(|(last, _)| *last == argument) {
                 Some((_, sum)) => *sum = sum.wrapping_add(id),
                 None => sums.push((argument, id)),

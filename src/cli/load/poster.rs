@@ -119,7 +119,8 @@ impl<'a> Poster<'a> {
             report,
             ..
         } = self.load;
-        let (items, was_in_doubt) = (part.lines.len(), *in_doubt);
+        let items = part.lines.len();
+        let was_in_doubt = *in_doubt;
         if !was_in_doubt {
             totals.in_doubt.add(items as u64);
         }

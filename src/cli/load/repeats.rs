@@ -56,8 +56,10 @@ impl<'r> Row<'r> {
     fn read(record: &'r [u8]) -> io::Result<Self> {
         let mut fields = Fields(record);
         let (_, id) = (fields.array::<8>()?, fields.text()?);
-        let (revision, place) = (u64::from_be_bytes(fields.array()?), fields.place()?);
-        let (dimensions, time_ms) = (fields.array()?, u64::from_be_bytes(fields.array()?));
+        let revision = u64::from_be_bytes(fields.array()?);
+        let place = fields.place()?;
+        let dimensions = fields.array()?;
+        let time_ms = u64::from_be_bytes(fields.array()?);
         let mut values = Vec::new();
         while !fields.0.is_empty() {
             values.push((fields.text()?, fields.amount()?));
@@ -121,7 +123,9 @@ impl Repeats {
         amounts: &mut Amounts,
         is_stopped: impl Fn() -> bool,
     ) -> io::Result<Option<Firsts>> {
-        let (mut firsts, mut kept, mut first) = (Firsts::default(), HashMap::new(), Vec::new());
+        let mut firsts = Firsts::default();
+        let mut kept = HashMap::new();
+        let mut first = Vec::new();
         for record in self.rows.finish()? {
             let record = record?;
             if is_stopped() {
@@ -149,7 +153,9 @@ fn meet(
     amounts: &mut Amounts,
     firsts: &mut Firsts,
 ) {
-    let (mut is_shared, mut is_repeat, mut is_revised) = (false, false, false);
+    let mut is_shared = false;
+    let mut is_repeat = false;
+    let mut is_revised = false;
     let own = || Kept {
         version: row.version.clone(),
         dimensions: row.dimensions,

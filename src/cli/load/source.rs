@@ -21,7 +21,8 @@ use super::input::Polled;
 pub(super) fn read_files(load: &Load, messages: &mpsc::Sender<Message>) -> Result<(), SourceError> {
     let mut arguments = Vec::from_iter(load.args.files.iter().map(|name| Argument::list(name)));
     arguments.sort_by_key(|argument| argument.is_pipe);
-    let (cutter, mut failure) = (RefCell::new(Cutter::new(load, messages)), None);
+    let cutter = RefCell::new(Cutter::new(load, messages));
+    let mut failure = None;
     // Returns whether to go on.
     let mut fail = |error: SourceError| {
         if let Some(earlier) = failure.replace(error) {
@@ -59,7 +60,8 @@ pub(super) fn read_files(load: &Load, messages: &mpsc::Sender<Message>) -> Resul
 }
 
 fn read_file(named: &Named, load: &Load, cutter: &RefCell<Cutter<'_>>) -> Result<(), ReadError> {
-    let (name, part) = (named.name.as_str(), named.part.as_ref());
+    let name = named.name.as_str();
+    let part = named.part.as_ref();
     cutter.borrow_mut().begin_file(name, part.is_some())?;
     let file = &named.open()?;
     let is_regular = file.metadata()?.is_file();

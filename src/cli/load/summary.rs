@@ -131,9 +131,13 @@ pub(super) struct Summary {
 
 impl Summary {
     pub(super) fn new(load: &Load, elapsed: Duration, outcome: &Result<(), LoadError>) -> Self {
-        let (totals, args, target) = (&load.totals, &load.args, *load.target.lock());
-        let (items, refused) = (totals.accepted.get(), totals.refused.get());
-        let (left_out, in_doubt) = (totals.left_out.get(), totals.in_doubt.get());
+        let totals = &load.totals;
+        let args = &load.args;
+        let target = *load.target.lock();
+        let items = totals.accepted.get();
+        let refused = totals.refused.get();
+        let left_out = totals.left_out.get();
+        let in_doubt = totals.in_doubt.get();
         let read = totals.read_valid.get() + totals.read_invalid.get() + left_out;
         let left_out = left_out + totals.erased.get();
         let (times, amounts) = (totals.times.lock().0, load.amounts.lock());

@@ -132,7 +132,8 @@ pub(super) async fn void_all(load: &Load, service: ServiceClient, held: Held) {
 
 /// Checks all rows, and returns those that `--skip-invalid` leaves out.
 async fn check_all(load: &Load, service: &ServiceClient) -> Result<RowSet, CheckError> {
-    let (args, voiding) = (&load.args, &load.voiding);
+    let args = &load.args;
+    let voiding = &load.voiding;
     let look_up = LookUp {
         service,
         target: *load.target.lock(),
@@ -144,7 +145,8 @@ async fn check_all(load: &Load, service: &ServiceClient) -> Result<RowSet, Check
         load.totals.refused.add(claim.rows);
         claim.numbers.iter().for_each(|row| skipped.insert(*row));
         if args.skip_invalid || args.dry_run {
-            let (file, detail) = (voiding.file_of(claim.place), refusal(claim, fault));
+            let file = voiding.file_of(claim.place);
+            let detail = refusal(claim, fault);
             (load.report).rejected(&file, claim.place.line, fault.kind(), &detail);
         }
     };

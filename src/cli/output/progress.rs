@@ -56,7 +56,8 @@ impl Progress {
     /// Shows that the operation is still running.
     pub(crate) fn tick(&self) {
         self.spinner.tick();
-        let (text, mut next_notice) = (self.spinner.message(), self.next_notice.lock());
+        let text = self.spinner.message();
+        let mut next_notice = self.next_notice.lock();
         if self.spinner.is_hidden() && !text.is_empty() && Instant::now() >= *next_notice {
             *next_notice = Instant::now() + NOTICE_EVERY;
             if self.is_json {

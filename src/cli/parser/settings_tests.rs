@@ -127,7 +127,8 @@ fn table() -> String {
                 default.push_str(&format!("; {name}: {other}"));
             }
         }
-        let (name, help) = (id.as_str().replace('_', "-"), arg.get_help());
+        let name = id.as_str().replace('_', "-");
+        let help = arg.get_help();
         let help = help.map(ToString::to_string).unwrap_or_default();
         table.push_str(&format!("| `{name}` | {of} | {default} | {help} |\n"));
     }

@@ -36,8 +36,10 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn of(division: &DivisionArgs) -> Self {
-        let (partitioning, changes) = (division.partitioning(), division.counters().changes());
-        let (mut replicas, mut former) = (Vec::new(), Vec::new());
+        let partitioning = division.partitioning();
+        let changes = division.counters().changes();
+        let mut replicas = Vec::new();
+        let mut former = Vec::new();
         for (partition, holders) in partitioning.all().zip(division.whole().holders()) {
             let planned = |(counter, since): (CounterName, usize)| {
                 let place = (partition, since);
@@ -90,7 +92,8 @@ impl Plan {
         let shares = shares.iter().map(|(name, held)| format!("{name} {held}"));
         let shares = shares.collect::<Vec<_>>().join(", ");
         let copies = self.last_change.as_ref().map(|change| {
-            let (moved, all) = (self.added().count(), self.replicas.len());
+            let moved = self.added().count();
+            let all = self.replicas.len();
             let percent = 100.0 * moved as f64 / all as f64;
             format!("{change} copies {moved} of {all} replicas ({percent:.0} %).\n")
         });

@@ -147,7 +147,8 @@ impl<'a> List<'a> {
 
     /// Why readings may be missing: a mistyped name selects none.
     async fn hint(&self) -> Option<String> {
-        let (args, is_empty) = (self.args, self.layout.listed() == 0);
+        let args = self.args;
+        let is_empty = self.layout.listed() == 0;
         let unknown = match &args.tenant {
             _ if !self.listing.is_exact => return None,
             Some(_) if self.is_erased => Some(ERASED_READINGS.to_owned()),
@@ -159,7 +160,8 @@ impl<'a> List<'a> {
     }
 
     async fn unknown_name(&self, tenant: &str, is_empty: bool) -> Option<String> {
-        let (asked, filters) = (&self.args.meters, &self.args.filters);
+        let asked = &self.args.meters;
+        let filters = &self.args.filters;
         // One of several meters may be mistyped although the list has readings.
         if asked.len() < 2 && !is_empty || asked.is_empty() && filters.is_empty() {
             return None;

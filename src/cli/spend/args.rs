@@ -118,7 +118,8 @@ fn unique(kind: &str, pairs: &[(String, String)]) -> Result<BTreeMap<String, Str
 }
 
 fn limit(text: &str, reading: &Reading) -> Result<Limit, String> {
-    let (mut fields, mut filters) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut filters = Vec::new();
     for field in text.split(',') {
         match field.split_once('=') {
             Some(("where", text)) => {

@@ -293,8 +293,8 @@ async fn in_groups<T>(
     request: impl AsyncFn(&str) -> Result<T, EraseError>,
 ) -> Result<(), EraseError> {
     for names in names.chunks(at_once) {
-        let (outcomes, mut failure) =
-            (join_all(names.iter().map(|name| request(name))).await, None);
+        let outcomes = join_all(names.iter().map(|name| request(name))).await;
+        let mut failure = None;
         for (name, outcome) in names.iter().zip(outcomes) {
             match outcome {
                 Ok(_) => tell(name, done),

@@ -81,7 +81,8 @@ pub(crate) async fn purge(args: &PurgeArgs) -> Result<bool, PurgeError> {
 /// Lets every counter purge, shows the progress, and names the counters that failed.
 pub(super) async fn purge_all(service: &ServiceClient, readings: bool) -> Result<(), PurgeError> {
     let counters = follow_rounds(service, readings).await?;
-    let (stores, mut purged) = (counters.len(), 0);
+    let stores = counters.len();
+    let mut purged = 0;
     for counter in counters {
         let name = match counter.partition {
             Some(partition) => format!("{}, partition {partition},", counter.name),
@@ -136,7 +137,8 @@ async fn follow(service: &ServiceClient, readings: bool) -> Result<Vec<CounterPu
         }
     };
     let begun = service.retried(begin).await?;
-    let (mut counters, mut pause) = (begun.counters, POLL_MIN);
+    let mut counters = begun.counters;
+    let mut pause = POLL_MIN;
     while counters.iter().any(is_purging) {
         let purging = counters.iter().filter(|counter| is_purging(counter));
         let text = match purging.fold(0, |sum, counter| counter.keys_left.saturating_add(sum)) {

@@ -40,8 +40,12 @@ pub(super) async fn count_readings(
     tenant: &str,
 ) -> Result<ReadingCount, ClientError> {
     let params = ReadingsParams::default().limit(LISTED_ENTRIES_MAX);
-    let (mut ids, mut meters) = (BTreeSet::new(), BTreeSet::new());
-    let (mut entries, mut hashed, mut is_exact, mut cursor) = (0, 0, true, None);
+    let mut ids = BTreeSet::new();
+    let mut meters = BTreeSet::new();
+    let mut entries = 0;
+    let mut hashed = 0;
+    let mut is_exact = true;
+    let mut cursor = None;
     let horizon = loop {
         let page = client.readings_page_with(tenant, &params, cursor.as_deref());
         let page = page.await?;
@@ -61,10 +65,8 @@ pub(super) async fn count_readings(
     let period = UsageParams::new(horizon.as_deref().unwrap_or(EARLIEST))
         .to(format!("{:.0}", Timestamp::now() + AHEAD_MAX))
         .measure("count");
-    let (only, mut least) = (
-        MeterTenants::One(tenant.to_owned()),
-        ids.len() as u64 + hashed,
-    );
+    let only = MeterTenants::One(tenant.to_owned());
+    let mut least = ids.len() as u64 + hashed;
     for meter in meters.into_iter().take(COUNTED_METERS_MAX) {
         let params = MeterParams::new(meter, period.clone());
         let page = client.meter_page_with(&only, &params, None).await?;

@@ -181,7 +181,8 @@ pub(crate) async fn void(args: &VoidArgs) -> Result<(), VoidError> {
 
 /// The tenant and the ids on the command line; `None` if it names files.
 fn named_ids(args: &VoidArgs) -> Result<Option<(&str, &[String])>, VoidError> {
-    let (load, words) = (&args.load, args.load.files.as_slice());
+    let load = &args.load;
+    let words = args.load.files.as_slice();
     if !args.ids.is_empty() {
         return match &load.tenant {
             Some(tenant) if !load.describes_files() => Ok(Some((tenant.as_str(), &args.ids))),

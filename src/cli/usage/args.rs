@@ -216,7 +216,8 @@ impl UsageArgs {
     /// Checks that the measure of a total adds up.
     fn check_total(&self) -> Result<(), InvalidSetting> {
         if self.total && !matches!(self.measure.as_str(), "sum" | "count") {
-            let (key, fault) = ("measure", "--total needs --measure sum or --measure count");
+            let key = "measure";
+            let fault = "--total needs --measure sum or --measure count";
             return Err(InvalidSetting { key, fault });
         }
         Ok(())

@@ -63,7 +63,8 @@ impl<'a> Triangle<'a> {
             let _ = writeln!(text, "{PARTIAL}");
         }
         if let (Some(step), hidden @ 1..) = (step, cohorts.len() - self.columns) {
-            let (hidden, all) = (in_steps(hidden, step), cohorts.len() - 1);
+            let hidden = in_steps(hidden, step);
+            let all = cohorts.len() - 1;
             let _ = writeln!(text, "{hidden} more with --columns {all}");
         }
         text
@@ -125,7 +126,8 @@ impl<'a> Triangle<'a> {
 fn is_last_cut(period: &PeriodArgs, cohorts: &[Cohort], now: Timestamp) -> Option<bool> {
     let end: Timestamp = cohorts.last()?.to.parse().ok()?;
     let later = end.checked_add(SignedDuration::from_mins(15)).ok()?;
-    let (from, to) = (period.start(now), later.to_string());
+    let from = period.start(now);
+    let to = later.to_string();
     let asked = Asked {
         from: &from,
         to: Some(&to),
@@ -137,7 +139,8 @@ fn is_last_cut(period: &PeriodArgs, cohorts: &[Cohort], now: Timestamp) -> Optio
 }
 
 fn percentage(active: u64, size: u64) -> String {
-    let (active, size) = (u128::from(active), u128::from(size.max(1)));
+    let active = u128::from(active);
+    let size = u128::from(size.max(1));
     match (200 * active + size) / (2 * size) {
         0 if active > 0 => "<1%".to_owned(),
         100 if active < size => ">99%".to_owned(),

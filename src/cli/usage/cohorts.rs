@@ -90,10 +90,12 @@ pub(crate) async fn cohorts(args: &CohortsArgs) -> Result<bool, ListError> {
 
 fn csv(answer: &TenantCohorts, terminal: bool) -> String {
     let field = |text: &str| csv_field(&visible(text, terminal)).into_owned();
-    let (tenant, exact) = (field(&answer.tenant), answer.exact);
+    let tenant = field(&answer.tenant);
+    let exact = answer.exact;
     let mut text = CSV_HEADER.to_owned();
     for cohort in &answer.cohorts {
-        let (from, to) = (field(&cohort.from), field(&cohort.to));
+        let from = field(&cohort.from);
+        let to = field(&cohort.to);
         let size = cohort.active.first().unwrap_or(&0);
         for (later, active) in cohort.active.iter().enumerate() {
             let _ = writeln!(text, "{tenant},{from},{to},{size},{later},{active},{exact}");

@@ -25,7 +25,8 @@ struct Rolling<'a> {
 }
 
 pub(super) fn page(args: &UsageArgs, page: &UsagePage, output: &mut Output) -> String {
-    let (step, window) = (args.period.step.as_deref(), args.window);
+    let step = args.period.step.as_deref();
+    let window = args.window;
     let mut text = output.head(|_| window.map_or(CSV_HEADER, |_| ROLLING_CSV_HEADER).to_owned());
     if output.format == UsageFormat::Table && args.tenant.is_none() && step.is_none() {
         text += &table::of_totals(page, output.listed == 0, output.terminal);
@@ -50,14 +51,18 @@ pub(super) fn page(args: &UsageArgs, page: &UsagePage, output: &mut Output) -> S
 
 fn csv(args: &UsageArgs, usage: &TenantUsage, output: &Output) -> String {
     let field = |text| output.csv_field(text);
-    let (tenant, measure, exact) = (field(&usage.tenant), field(&usage.measure), usage.exact);
+    let tenant = field(&usage.tenant);
+    let measure = field(&usage.measure);
+    let exact = usage.exact;
     let window = args
         .window
         .map(|steps| format!(",{steps}"))
         .unwrap_or_default();
     let mut text = String::new();
     for bucket in &usage.buckets {
-        let (from, to, count) = (field(&bucket.from), field(&bucket.to), bucket.count);
+        let from = field(&bucket.from);
+        let to = field(&bucket.to);
+        let count = bucket.count;
         let _ = writeln!(
             text,
             "{tenant},{measure},{from},{to},{count},{exact}{window}"

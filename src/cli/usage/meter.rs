@@ -140,7 +140,8 @@ impl Report for MeterReport<'_> {
 
     /// A mistyped name reads 0, like a meter without readings.
     async fn hint(&self, client: &PublicClient, exact: bool) -> Option<String> {
-        let (args, seen) = (self.args, &self.seen);
+        let args = self.args;
+        let seen = &self.seen;
         let has_groups = args.by.iter().all(|name| seen.dimensions.contains(name));
         if seen.is_erased {
             return Some(ERASED_READINGS.to_owned());

@@ -240,7 +240,8 @@ impl<'a> MeterLayout<'a> {
         let exact = if exact { ",true" } else { ",false" };
         let mut text = String::with_capacity(buckets.len() * (head.len() + 96));
         for bucket in buckets {
-            let (from, to) = (output.csv_field(&bucket.from), output.csv_field(&bucket.to));
+            let from = output.csv_field(&bucket.from);
+            let to = output.csv_field(&bucket.to);
             text.extend([&*head, &from, ",", &to, ","]);
             let value = bucket.value.as_deref().unwrap_or_default();
             match Decimal::sum(value) {

@@ -71,7 +71,8 @@ pub(super) async fn print_pages<R: Report>(
         listing.add_page(page.exact, &page.missing_partitions);
         progress.set_position(output.listed);
     }
-    let (mut report, exact) = (pages.list, listing.is_exact);
+    let mut report = pages.list;
+    let exact = listing.is_exact;
     let is_written = print(&(report.close(&output) + &output.tail(exact)));
     if let Some(hint) = report.hint(&service.api, exact).await {
         tell(&hint);

@@ -64,7 +64,8 @@ impl Rows {
         place: Place,
         shown: Shown,
     ) -> io::Result<()> {
-        let (hash, number) = (ItemHash::of_id(id), place.row.to_be_bytes());
+        let hash = ItemHash::of_id(id);
+        let number = place.row.to_be_bytes();
         let json = serde_json::to_vec(&Row {
             tenant,
             id,
@@ -153,7 +154,8 @@ mod tests {
             let mut rows = Rows::default();
             let mut expected = BTreeMap::<_, (Vec<_>, BTreeSet<_>)>::new();
             for (row, (tenant, id, ms)) in (0..).zip(input) {
-                let (tenant, id) = (format!("t\"{tenant}"), id.to_string());
+                let tenant = format!("t\"{tenant}");
+                let id = id.to_string();
                 let shown = Shown { time: ShownTime::At(ms), ..Shown::default() };
                 let place = Place { row, ..Place::default() };
                 rows.add([&tenant, &id], place, shown.clone()).expect("added");
@@ -161,7 +163,8 @@ mod tests {
                 of_id.0.push(row);
                 of_id.1.insert(shown);
             }
-            let (mut claims, mut found) = (rows.into_claims(true).expect("read"), Vec::new());
+            let mut claims = rows.into_claims(true).expect("read");
+            let mut found = Vec::new();
             while let Some(claim) = claims.next_claim().expect("read") {
                 let key = (claim.tenant, ItemHash::of_id(&claim.id));
                 found.push((key, (claim.numbers, claim.shown)));

@@ -34,7 +34,8 @@ pub(crate) struct LookUp<'a> {
 impl LookUp<'_> {
     /// The ids of the next request; `None` at the end. Readings are asked for by tenant.
     pub(super) fn next_batch(self, claims: &mut Claims) -> io::Result<Option<Vec<Claim>>> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while let Some(claim) = claims.next_claim()? {
             bytes +=
                 ID_BYTES + claim.tenant.len() + claim.id.len() + TIME_BYTES * claim.shown.len();
@@ -53,7 +54,8 @@ impl LookUp<'_> {
 
     /// The verdicts of a batch, in its order. A request or an answer that is too large is halved.
     pub(super) async fn verdicts(self, batch: &[Claim]) -> Result<Vec<Verdict>, ClientError> {
-        let (mut verdicts, mut size) = (Vec::new(), batch.len());
+        let mut verdicts = Vec::new();
+        let mut size = batch.len();
         while let Some(part) = batch[verdicts.len()..].chunks(size).next() {
             let attempt = || async {
                 match self.ask(part).await {

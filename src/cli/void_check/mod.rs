@@ -126,7 +126,8 @@ impl Checked {
             let ids = counted_as(HumanCount(self.refused - 1), "more id is", "more ids are");
             format!(". {ids} refused too")
         });
-        let (place, others) = (place(claim.place), others.unwrap_or_default());
+        let place = place(claim.place);
+        let others = others.unwrap_or_default();
         Err(CheckError::Refused(format!(
             "{place}{}{others}",
             refusal(claim, fault)
@@ -150,7 +151,8 @@ pub(crate) async fn check(
     at_once: usize,
     mut refused: impl FnMut(&Claim, &Fault),
 ) -> Result<Checked, CheckError> {
-    let (mut claims, mut checked) = (rows.into_claims(numbered)?, Checked::default());
+    let mut claims = rows.into_claims(numbered)?;
+    let mut checked = Checked::default();
     let batches = std::iter::from_fn(|| look_up.next_batch(&mut claims).transpose());
     let judged = stream::iter(batches).map(async |batch| {
         let batch = batch?;

@@ -43,7 +43,8 @@ pub(crate) async fn counter(
     reload: Reload,
     listening: impl FnOnce(Listening),
 ) -> Result<(), NodeError> {
-    let (name, data_dir) = (&config.name.name, &config.store.dir.data_dir);
+    let name = &config.name.name;
+    let data_dir = &config.store.dir.data_dir;
     refuse_file(data_dir, "--data-dir")?;
     let known = known(&config)?;
     let stores = known
@@ -74,7 +75,8 @@ pub(crate) async fn counter(
     let backups = serve_backups(replicas.backups.clone(), secret.clone(), data_dir, None)?;
     let signs = signs_of_keys(data_dir);
     let backups = backups.with_needs_keys(move || signs.iter().any(|sign| sign.exists()));
-    let (served, supervised) = (replicas.served.clone(), supervisor.clone());
+    let served = replicas.served.clone();
+    let supervised = supervisor.clone();
     let app = CounterApp::new(served, INTERNAL_BODIES, secret, metrics, supervised)
         .with_backups(backups)
         .with_certificate(certificate)
@@ -118,7 +120,8 @@ async fn run(
 /// The partition settings from the configuration and the data directory. `None` if the counter has
 /// no data, or only restored partitions, and must learn the settings from the cluster.
 fn known(config: &CounterArgs) -> Result<Option<DivisionArgs>, NodeError> {
-    let (own, data_dir) = (&config.division, &config.store.dir.data_dir);
+    let own = &config.division;
+    let data_dir = &config.store.dir.data_dir;
     if own.is_sufficient() {
         return Ok(Some(own.clone()));
     }

@@ -65,8 +65,10 @@ impl Replica {
         arrivals: &Arc<Arrivals>,
         surroundings: &Surroundings,
     ) -> Result<Self, NodeError> {
-        let (reader, url) = (store.reader(), surroundings.url.clone());
-        let (life, name) = (new_life()?, own.name.to_string());
+        let reader = store.reader();
+        let url = surroundings.url.clone();
+        let life = new_life()?;
+        let name = own.name.to_string();
         let announced = Announcement {
             shares_requests: own.part.is_one_of_several(),
             ..announcement(&config.cluster, url, life, Role::Counter, name)

@@ -57,7 +57,8 @@ impl<'c> Replicas<'c> {
     /// A node without replicas.
     pub(crate) fn new(config: &'c CounterArgs, surroundings: Surroundings) -> Self {
         let parts = watch::Sender::new(Parts::default());
-        let (amqp, connect) = (surroundings.amqp.clone(), Arc::clone(&surroundings.connect));
+        let amqp = surroundings.amqp.clone();
+        let connect = Arc::clone(&surroundings.connect);
         Self {
             config,
             arrivals: Arrivals::new(amqp, parts.subscribe(), connect),
@@ -82,7 +83,8 @@ impl<'c> Replicas<'c> {
         consistency::check(&pieces, config.adopt).map_err(consistency::as_setting)?;
         let adopted = own.iter().filter(|own| adopts(config, own));
         origins::adopt(&Vec::from_iter(adopted.map(|own| own.dir.clone())))?;
-        let (stores, has_any) = (stores_of(&own), !own.is_empty());
+        let stores = stores_of(&own);
+        let has_any = !own.is_empty();
         // Start even on a full disk, so that other counters can take over the partitions.
         match self.keep_division(&parts) {
             Err(error) if is_used(&config.store.dir.data_dir) => {
@@ -168,7 +170,8 @@ impl<'c> Replicas<'c> {
         let origins = present
             .clone()
             .map(|replica| (replica.backups.counter.clone(), replica.origin.clone()));
-        let (origins, parts) = (Vec::from_iter(origins), Arc::clone(&self.parts.borrow()));
+        let origins = Vec::from_iter(origins);
+        let parts = Arc::clone(&self.parts.borrow());
         self.backups.describe(move || {
             let now = origins
                 .iter()
@@ -222,7 +225,8 @@ impl<'c> Replicas<'c> {
             }
             kept => kept?,
         }
-        let (stores, mut new) = (stores_of(&own), Vec::new());
+        let stores = stores_of(&own);
+        let mut new = Vec::new();
         for own in own {
             let is_own = |replica: &Replica| replica.counter.name() == own.name.as_str();
             match (own.state, self.present.iter().position(is_own)) {

@@ -36,7 +36,8 @@ impl RetiringReplica for Replica {
     }
 
     async fn end(self) -> Result<PathBuf, NodeError> {
-        let (dir, ended) = (self.dir.clone(), ended_dir(&self.dir));
+        let dir = self.dir.clone();
+        let ended = ended_dir(&self.dir);
         self.stop_alone().await?;
         let renamed = fs::rename(&dir, &ended).and_then(|()| match dir.parent() {
             Some(parent) => fs::File::open(parent)?.sync_all(),

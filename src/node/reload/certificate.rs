@@ -97,7 +97,8 @@ async fn follow(
     mut told: Option<Expiry>,
 ) -> ! {
     let mut ticks = tokio::time::interval(LOOK_INTERVAL);
-    let (mut failed, mut told_above) = (None, None);
+    let mut failed = None;
+    let mut told_above = None;
     loop {
         ticks.tick().await;
         let now = read(&files).map_err(|error| error.to_string());

@@ -65,8 +65,10 @@ pub fn flags(json: &Value) -> Flags {
 
 /// A time in the month that begins at [`ORIGIN_S`], by RFC 3339.
 pub fn instant(second: u32) -> String {
-    let (day, hour) = (1 + second / 86_400, second / 3_600 % 24);
-    let (minute, second) = (second / 60 % 60, second % 60);
+    let day = 1 + second / 86_400;
+    let hour = second / 3_600 % 24;
+    let minute = second / 60 % 60;
+    let second = second % 60;
     format!("2025-05-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }
 
@@ -92,13 +94,15 @@ pub fn path(read: &Read) -> String {
             }
         },
         What::Item(item) => {
-            let (tenant, id) = (encoded(&item.tenant), encoded(&item.id));
+            let tenant = encoded(&item.tenant);
+            let id = encoded(&item.id);
             format!("/items/{tenant}/ids/{id}?")
         }
         What::Page(page) => {
             let cursor = page.cursor.as_deref();
             let cursor = cursor.map(|name| format!("cursor={}&", encoded(name)));
-            let (prefix, limit) = (encoded(&page.prefix), page.limit);
+            let prefix = encoded(&page.prefix);
+            let limit = page.limit;
             let cursor = cursor.unwrap_or_default();
             format!("/tenants?prefix={prefix}&limit={limit}&{cursor}")
         }
@@ -124,7 +128,8 @@ pub fn usage_path(usage: &Usage) -> String {
     let [from, to] =
         [usage.period.start, usage.period.end].map(|quarter| instant(quarter * QUARTER_S));
     let step = usage.step.map(|step| format!("step={}&", step.as_str()));
-    let (step, measure) = (step.unwrap_or_default(), usage.measure.as_str());
+    let step = step.unwrap_or_default();
+    let measure = usage.measure.as_str();
     format!("{route}from={from}&to={to}&{step}measure={measure}&")
 }
 
@@ -214,7 +219,8 @@ mod tests {
     #[test]
     fn usage_has_the_measure_and_the_boundaries_that_were_asked_for() {
         let asked = usage_of("t", Measure::New, 95..96);
-        let (from, to) = ("2025-05-01T23:45:00Z", "2025-05-02T00:00:00Z");
+        let from = "2025-05-01T23:45:00Z";
+        let to = "2025-05-02T00:00:00Z";
         let what = What::Usage(asked.clone());
         let begins = format!("/items/t/usage?from={from}&to={to}&step=15m&measure=new&");
         assert!(path(&read(what.clone())).starts_with(&begins));

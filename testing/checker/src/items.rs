@@ -20,7 +20,8 @@ pub(super) fn judge(
     item: &Item,
     counted: bool,
 ) -> Result<bool, Violation> {
-    let (tenant, id) = (item.tenant.clone(), item.id.clone());
+    let tenant = item.tenant.clone();
+    let id = item.id.clone();
     let book = ledger.book(&tenant);
     if counted && !book.may_count(&id) {
         return Err(Violation::NeverAttempted { tenant, id });

@@ -257,8 +257,10 @@ mod tests {
             let begun = ledger.begin(read(what));
             ledger.judge(&begun, &inexact(shown)).expect_err("refused")
         };
-        let (a, b) = ("a".to_owned(), "b".to_owned());
-        let (x, c) = ("x".to_owned(), "c".to_owned());
+        let a = "a".to_owned();
+        let b = "b".to_owned();
+        let x = "x".to_owned();
+        let c = "c".to_owned();
         assert_eq!(
             judge(page("", 2, None), shows(&ALL, None)),
             Violation::PageTooLong {

@@ -245,7 +245,8 @@ mod tests {
                 What::Page(_) => "first page",
                 What::Usage(_) => "usage",
             };
-            let (consistency, token) = (read.consistency.as_str(), read.after.is_some());
+            let consistency = read.consistency.as_str();
+            let token = read.after.is_some();
             seen.insert((kind, consistency.to_owned()));
             seen.insert((kind, format!("token {token}")));
             seen.insert((kind, format!("timeout {}", read.timeout_ms)));

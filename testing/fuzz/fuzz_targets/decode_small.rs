@@ -86,7 +86,8 @@ fn backup(bytes: &[u8], summed: &[u8]) {
 /// The headers between nodes. Without the secret none is accepted, also with the right challenge.
 fn signatures(bytes: &[u8]) {
     let secret = ClusterSecret::new("the-secret-of-the-cluster").expect("valid");
-    let (node, asker) = (Verifier::new(secret.clone(), 7), Asker::new(secret, 1));
+    let node = Verifier::new(secret.clone(), 7);
+    let asker = Asker::new(secret, 1);
     let request = RequestHead {
         method: "GET",
         target: "/",

@@ -20,10 +20,8 @@ fn check(mapping: &Mapping, encoding: Encoding, body: &[u8]) {
         ..BodySpec::new(PostKind::Readings, encoding, ITEMS_MAX)
     };
     let parse = |invalid: Invalid<'_>| parse(&spec, body, 1_750_000_000_000, invalid.into());
-    let (whole, partly) = (
-        parse(Invalid::RefusesAll),
-        parse(Invalid::IsLeftOut(&mut |_| true)),
-    );
+    let whole = parse(Invalid::RefusesAll);
+    let partly = parse(Invalid::IsLeftOut(&mut |_| true));
     assert!(whole.is_err() || whole == partly, "all are valid");
     let Ok(readings) = partly else { return };
     assert_eq!(item_count(&readings.tenants), readings.count);

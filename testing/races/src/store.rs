@@ -132,7 +132,8 @@ pub fn snapshots_beside_a_writer() {
 /// Reads the sum of a window that moves with each commit, and of a period that is new after each
 /// fourth commit. Reading `n` has the time `n` and the amount 1.
 fn read_totals(reader: &DiskReader) -> u64 {
-    let ([tenant, _], committed) = (tenants(), reader.committed());
+    let [tenant, _] = tenants();
+    let committed = reader.committed();
     let count = committed.reading_ids();
     let periods = [[count / 2, count + 2], [0, (1 + count / 4) << 32]];
     let scope = |period| Arc::new(Scope::new("m".into(), LimitMeasure::Sum, period, [].into()));
@@ -156,7 +157,8 @@ fn read_totals(reader: &DiskReader) -> u64 {
 /// Running totals count each line once while reads seed and move them, and a purge rewrites them.
 pub fn totals_beside_a_writer() {
     const READINGS: u64 = 11;
-    let ((mut store, background), [tenant, _]) = (open(&SimDisk::default()), tenants());
+    let (mut store, background) = open(&SimDisk::default());
+    let [tenant, _] = tenants();
     let readers = [(); 2].map(|()| {
         let reader = store.reader();
         thread::spawn(move || while read_totals(&reader) < READINGS {})

@@ -39,7 +39,8 @@ pub fn commits_wake_the_queries_that_lack_them() {
     let waiters = Arc::new(Waiters::new());
     let committed = Arc::new(RwLock::new(0));
     let queries = [(); 3].map(|()| {
-        let (waiters, committed) = (Arc::clone(&waiters), Arc::clone(&committed));
+        let waiters = Arc::clone(&waiters);
+        let committed = Arc::clone(&committed);
         thread::spawn(move || query(&waiters, &committed))
     });
     for sequence in 1..=BATCHES {

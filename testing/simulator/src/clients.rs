@@ -119,8 +119,10 @@ impl Sending {
     }
 
     fn parts(&self) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
-        let (first, rest) = (self.body.slice(..self.first), self.body.slice(self.first..));
-        let (pause, is_whole) = (self.pause, self.is_whole);
+        let first = self.body.slice(..self.first);
+        let rest = self.body.slice(self.first..);
+        let pause = self.pause;
+        let is_whole = self.is_whole;
         let later = stream::once(async move {
             if is_whole {
                 sleep(pause).await;
@@ -293,7 +295,8 @@ pub(crate) async fn ask(
     if node.life.is_over() {
         return None;
     }
-    let (coordinator, what) = (begun.read.face, &begun.read.what);
+    let coordinator = begun.read.face;
+    let what = &begun.read.what;
     let how = begun.read.consistency;
     let Ok((mut answer, flags)) = answer.inspect_err(|error| {
         world.tell(format_args!(

@@ -244,7 +244,8 @@ impl SimCluster {
 
     /// How a node reaches the counters that it discovers.
     pub(crate) fn connect(&self, from: &str) -> Connect {
-        let (cluster, from) = (self.this.clone(), from.to_owned());
+        let cluster = self.this.clone();
+        let from = from.to_owned();
         Arc::new(move |name, node| {
             let remote = Remote {
                 cluster: cluster.clone(),
@@ -259,7 +260,8 @@ impl SimCluster {
     /// Ends the connections of a machine without power, once the broker has missed its heartbeats.
     pub(crate) fn lose_power(&self, client: &str) {
         self.broker.silence(client);
-        let (broker, client) = (self.broker.clone(), client.to_owned());
+        let broker = self.broker.clone();
+        let client = client.to_owned();
         tokio::spawn(async move {
             tokio::time::sleep(HEARTBEATS_MISSED).await;
             broker.disconnect(&client);
@@ -330,7 +332,8 @@ impl SimCluster {
 
     /// Starts a coordinator with the given identity, which may be a clone's.
     pub(crate) fn start_coordinator_as(&self, coordinator: usize, identity: Identity) {
-        let (life, supervisor) = (Life::default(), Supervisor::default());
+        let life = Life::default();
+        let supervisor = Supervisor::default();
         let name = coordinator_name(coordinator);
         let mut coordinators = self.coordinators.lock();
         let (number, running) = coordinators.entry(coordinator).or_default();

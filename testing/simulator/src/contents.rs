@@ -127,7 +127,8 @@ pub(crate) fn acknowledged(ledger: &Ledger) -> impl Iterator<Item = (GroupName, 
 pub(crate) fn lookup(store: &DiskReader) -> impl Fn(&GroupName, &str) -> Option<bool> {
     let sightings = OnceCell::new();
     move |group, id| {
-        let (tenant, hash) = (TenantName::from(group.tenant()), ItemHash::of_id(id));
+        let tenant = TenantName::from(group.tenant());
+        let hash = ItemHash::of_id(id);
         if store.committed().erased().contains(tenant.as_str()) {
             return Some(true);
         }

@@ -54,9 +54,8 @@ async fn post(cluster: &SimCluster, coordinator: usize, path: &str) -> Result<()
 }
 
 async fn expire(cluster: &SimCluster, coordinator: usize, before_s: u32) -> Result<(), String> {
-    let (ledger, raise) = (&cluster.world.ledger, |known: &mut u32| {
-        *known = before_s.max(*known)
-    });
+    let ledger = &cluster.world.ledger;
+    let raise = |known: &mut u32| *known = before_s.max(*known);
     raise(&mut ledger.lock().readings.horizons.attempted_s);
     let before = api::instant(before_s - ORIGIN_S);
     // The readings have random signs, which the route would take for balances.

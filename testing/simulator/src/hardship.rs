@@ -168,7 +168,9 @@ impl Hardship {
 /// Injects the plan's faults one at a time until the run is over. Concurrent calls produce
 /// overlapping faults.
 pub(crate) async fn inject_faults(cluster: Arc<SimCluster>, plan: &Plan) {
-    let (world, coordinators, drawn) = (&cluster.world, plan.coordinators, &plan.hardships);
+    let world = &cluster.world;
+    let coordinators = plan.coordinators;
+    let drawn = &plan.hardships;
     while !world.is_over() && !drawn.is_empty() {
         world.pause(plan.between_ms).await;
         let hardship = drawn[world.below(drawn.len() as u64) as usize];

@@ -108,7 +108,8 @@ impl Remote {
     ) -> Result<T, QueryError> {
         let answered = async {
             let (cluster, target) = self.target().ok_or_else(unreachable)?;
-            let (world, network) = (&cluster.world, &cluster.network);
+            let world = &cluster.world;
+            let network = &cluster.network;
             network.travel(world, &self.from, &self.name).await;
             let pause = target.supervisor.pause().clone();
             let answer = pause.hold_up(answer(&target)).await;

@@ -112,7 +112,8 @@ async fn show_batch(
         "only the queue of {name} gets a batch of {epoch}"
     ));
     let queue = format!("headcount.items.0.{name}");
-    let (options, properties) = (BasicPublishOptions::default(), BasicProperties::default());
+    let options = BasicPublishOptions::default();
+    let properties = BasicProperties::default();
     channel
         .basic_publish("".into(), queue.into(), options, &bytes, properties)
         .await
@@ -123,7 +124,8 @@ async fn show_batch(
 /// Sends a strong read to a coordinator. Returns whether its answer is exact, if there is one.
 pub(crate) async fn read_strong(cluster: &SimCluster, coordinator: usize) -> Option<bool> {
     let strong = ReadOptions::new(Consistency::Strong, SHOWN_MAX);
-    let (node, nobody) = (cluster.coordinator(coordinator)?, CountsQuery(Arc::new([])));
+    let node = cluster.coordinator(coordinator)?;
+    let nobody = CountsQuery(Arc::new([]));
     let read = node.run(node.coordinator.read(&nobody, &strong)).await;
     read.ok().map(|read| read.exact)
 }

@@ -161,8 +161,10 @@ impl SimCluster {
         disk: &SimDisk,
         client: String,
     ) -> Option<RunningCounter> {
-        let (store, counter_name) = (self.open_store(name, disk)?, CounterName::new(name)?);
-        let (supervisor, reader) = (Supervisor::default(), store.reader());
+        let store = self.open_store(name, disk)?;
+        let counter_name = CounterName::new(name)?;
+        let supervisor = Supervisor::default();
+        let reader = store.reader();
         let number = self.world.random() as u64;
         let mut amqp = self.amqp(&client, &supervisor, vec![counter_name.clone()]);
         if let Some(restored) = self
@@ -187,14 +189,16 @@ impl SimCluster {
         });
         // Backups are empty here, because the simulated operator inspects the store directly.
         let backups = node.backups(Arc::new(|_, _| Ok(Box::new(std::iter::empty()))));
-        let (handover, task) = (node.handover(), node.task);
+        let handover = node.handover();
+        let task = node.task;
         supervisor.spawn(Task::Counter, async {
             match task.run().await {
                 Ok(()) => Ended::GaveUp("its log ended".to_owned()),
                 Err(error) => Ended::Failed(error.to_string()),
             }
         });
-        let (world, stepped) = (Arc::clone(&self.world), reader.clone());
+        let world = Arc::clone(&self.world);
+        let stepped = reader.clone();
         supervisor.spawn(Task::StoreFlush, step_for_ever(world, stepped));
         Some(RunningCounter {
             counter: node.counter,
@@ -218,7 +222,8 @@ impl SimCluster {
         let Some(machine) = machines.get_mut(name) else {
             return;
         };
-        let (running, process) = (machine.running.take(), machine.process.take());
+        let running = machine.running.take();
+        let process = machine.process.take();
         let death = match death {
             // The machine went down before.
             Death::Process if machine.disk.is_down() => Death::Power,

@@ -167,8 +167,11 @@ fn main() -> ExitCode {
     }
     println!("seeds {base} to {}", base + args.seeds.saturating_sub(1));
     let begun = Instant::now();
-    let (next, done, failed) = (AtomicU64::new(0), AtomicU64::new(0), AtomicBool::new(false));
-    let (simulated_ms, tally) = (AtomicU64::new(0), Mutex::new(Tally::default()));
+    let next = AtomicU64::new(0);
+    let done = AtomicU64::new(0);
+    let failed = AtomicBool::new(false);
+    let simulated_ms = AtomicU64::new(0);
+    let tally = Mutex::new(Tally::default());
     let work = || {
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);
@@ -211,7 +214,8 @@ fn main() -> ExitCode {
 }
 
 fn report(args: &Args, seeds: u64, simulated_ms: u64, took: Duration) {
-    let (took, simulated) = (took.as_secs_f64(), simulated_ms as f64 / 1_000.0);
+    let took = took.as_secs_f64();
+    let simulated = simulated_ms as f64 / 1_000.0;
     println!(
         "{seeds} seeds hold; {simulated:.0} s of virtual time in {took:.1} s ({:.0} times as fast)",
         simulated / took

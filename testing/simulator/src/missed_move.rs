@@ -30,7 +30,8 @@ pub(crate) async fn miss_move(
     coordinator: usize,
     coordinators: usize,
 ) {
-    let (world, all) = (&cluster.world, cluster.names());
+    let world = &cluster.world;
+    let all = cluster.names();
     let is_healthy =
         cluster.names_with_former() == all && all.iter().all(|counter| cluster.is_whole(counter));
     let Some(sleeper) = cluster.coordinator(coordinator).filter(|_| is_healthy) else {

@@ -60,7 +60,8 @@ impl SimCluster {
     /// Gives the present settings to the counters, and to the coordinators that start from now on.
     pub(crate) fn change_settings(&self) {
         let mut holders = Holders::default();
-        let (machines, former) = (self.counters.lock(), self.former.lock());
+        let machines = self.counters.lock();
+        let former = self.former.lock();
         for (name, machine) in machines
             .iter()
             .filter(|(name, _)| !former.contains_key(*name))
@@ -127,7 +128,8 @@ impl SimCluster {
             return;
         };
         let omits = |heard: &HeardNode| {
-            let (node, is_alive) = (&heard.announcement, heard.seen_at.elapsed() < LIVES_FOR);
+            let node = &heard.announcement;
+            let is_alive = heard.seen_at.elapsed() < LIVES_FOR;
             is_alive
                 && node.role == Role::Coordinator
                 && !node.named.iter().any(|named| named == name)
@@ -207,11 +209,13 @@ fn rename_at_once(cluster: &SimCluster, coordinator: usize) {
     let Some(running) = cluster.coordinator(coordinator) else {
         return;
     };
-    let (world, settings) = (Arc::clone(&cluster.world), cluster.reloaded.subscribe());
+    let world = Arc::clone(&cluster.world);
+    let settings = cluster.reloaded.subscribe();
     let rename = async move {
         sleep(Duration::from_secs(1)).await;
         let named = settings.borrow()[0].named();
-        let (client, counters) = (&running.client, &named.counters);
+        let client = &running.client;
+        let counters = &named.counters;
         world.tell(format_args!("{client} is to name {counters:?}"));
         running.node.rename(named, Rename::Now);
         Ended::Done
@@ -254,7 +258,8 @@ pub(crate) async fn retire(
         .into_iter();
     let own = own.find(|own| own.state != partitions::ReplicaState::Present)?;
     let former = FormerReplica::new(&own, amqp, settings);
-    let (mut retirements, disk) = (Retirements::default(), Disk { cluster, name });
+    let mut retirements = Retirements::default();
+    let disk = Disk { cluster, name };
     match running {
         Some(running) => retirements.begin(former, Retiring { running, disk }),
         None => retirements.resume(former, disk),
@@ -289,7 +294,8 @@ impl RetiringReplica for Retiring {
         successors: Vec<CounterName>,
         _: bool,
     ) -> BoxFuture<'static, Result<(), NotHandedOver>> {
-        let (handover, name) = (self.running.handover.clone(), self.disk.name.clone());
+        let handover = self.running.handover.clone();
+        let name = self.disk.name.clone();
         let world = Arc::clone(&self.disk.cluster.world);
         let checked = async move {
             let checked = handover.verify(&successors).await;
@@ -302,7 +308,8 @@ impl RetiringReplica for Retiring {
     async fn end(self) -> Result<Disk, !> {
         let Self { running, disk } = self;
         drop(running);
-        let (cluster, name) = (&disk.cluster, disk.name.to_string());
+        let cluster = &disk.cluster;
+        let name = disk.name.to_string();
         cluster.stop_replica(&name);
         cluster.world.pause(DIRECTORY_MS).await;
         cluster.world.tell(format_args!("{name} has ended"));

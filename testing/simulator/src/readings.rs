@@ -69,10 +69,8 @@ async fn read(
     turn: u64,
     quarter: u32,
 ) -> Result<(), String> {
-    let (world, node) = (
-        &cluster.world,
-        cluster.coordinator(coordinator).ok_or("no coordinator")?,
-    );
+    let world = &cluster.world;
+    let node = cluster.coordinator(coordinator).ok_or("no coordinator")?;
     let (begun, was_lenient) = (
         world.ledger.lock().readings.begin_at(turn, quarter),
         world.is_lenient(),

@@ -46,7 +46,8 @@ pub(crate) async fn restore_backup(cluster: &Arc<SimCluster>, name: &str) {
 
 /// A disk with the keys and the position of a store, and without its generation.
 fn restored_from(source: &DiskReader) -> Result<SimDisk, StoreError> {
-    let (disk, snapshot) = (SimDisk::default(), source.snapshot()?);
+    let disk = SimDisk::default();
+    let snapshot = source.snapshot()?;
     let mut store = disk.open(DISK)?;
     store.begin_ingest()?;
     for group in snapshot.items.chain(snapshot.readings) {

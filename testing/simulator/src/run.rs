@@ -54,7 +54,8 @@ pub(crate) fn check_broker() -> Result<(), String> {
             let mut differences = Vec::new();
             for queue_type in broker::QUEUE_TYPES {
                 let host = SimHost::new();
-                let (one, other) = (host.connect().await?, host.connect().await?);
+                let one = host.connect().await?;
+                let other = host.connect().await?;
                 differences.extend(broker::differences(&one, &other, queue_type).await?);
                 differences.extend(broker_faults::differences(&host, queue_type).await?);
             }
@@ -172,7 +173,8 @@ async fn simulate(plan: Plan) -> Outcome {
 }
 
 async fn check_end(cluster: &Arc<SimCluster>, plan: &Plan) {
-    let (world, coordinators) = (&cluster.world, plan.coordinators);
+    let world = &cluster.world;
+    let coordinators = plan.coordinators;
     // After a loss, the counters must agree with each other but may differ from the ledger.
     let is_lossy = plan.scenario.is_some_and(Scenario::loses_items);
     let asked = if is_lossy { 0 } else { coordinators };

@@ -246,9 +246,11 @@ impl Scene<'_> {
     /// Starts a new counter and names it to the coordinators, while the first address leads to a
     /// node that has nothing but definitions.
     async fn join_at_lone_node(&self) {
-        let (cluster, new) = (self.cluster, ["new".to_owned()]);
+        let cluster = self.cluster;
+        let new = ["new".to_owned()];
         self.start(&cluster.names()).await;
-        let (host, node) = (&cluster.hosts[0], surroundings::imported_node(cluster));
+        let host = &cluster.hosts[0];
+        let node = surroundings::imported_node(cluster);
         cluster.world.tell(format_args!("{host} answers alone"));
         cluster.install_broker(Some((host, &node)));
         cluster.broker.disconnect_host(host);
@@ -298,8 +300,9 @@ impl Scene<'_> {
     /// counter crashes at random moments until it has announced itself, and then stays down for a
     /// while.
     async fn bring_history_late(&self, all: &[String]) {
-        let (cluster, world, (first, others)) =
-            (self.cluster, &self.cluster.world, all.split_at(1));
+        let cluster = self.cluster;
+        let world = &self.cluster.world;
+        let (first, others) = all.split_at(1);
         self.start(all).await;
         self.kill_coordinators();
         let is_whole = || cluster.has_all(&first[0]) && cluster.complete().contains_key(&first[0]);
@@ -328,7 +331,8 @@ impl Scene<'_> {
     /// Replaces the first counter, whose disk fills after the replacement has caught up but before
     /// the coordinators learn of the replacement.
     async fn replace_full(&self, all: &[String]) {
-        let (cluster, name) = (self.cluster, &all[0]);
+        let cluster = self.cluster;
+        let name = &all[0];
         self.start(all).await;
         let new = [moves::begin_move(cluster, name, "new")];
         while !cluster.complete().contains_key(&new[0]) && !cluster.world.is_over() {
@@ -371,7 +375,8 @@ impl Scene<'_> {
     }
 
     async fn stays_inexact(&self) {
-        let (world, until) = (&self.cluster.world, Instant::now() + WATCHED);
+        let world = &self.cluster.world;
+        let until = Instant::now() + WATCHED;
         while Instant::now() < until && !world.is_over() {
             if self.exact().await > 0 {
                 world.violated("a strong read is exact although items are missing");

@@ -149,7 +149,8 @@ impl Published {
         if !known.batches.minus(covered).is_empty() {
             *known = CoveredItems::default();
         }
-        let (all, added) = (self.0.lock(), covered.minus(&known.batches));
+        let all = self.0.lock();
+        let added = covered.minus(&known.batches);
         for (epoch, sequences) in added.iter() {
             let batches = all.get(&epoch).into_iter().flatten();
             let batches = batches.filter(|batch| sequences.contains(batch.id().sequence));

@@ -49,7 +49,8 @@ pub(crate) fn delete_exchange(cluster: &SimCluster, name: &str) {
 }
 
 pub(crate) async fn restart_broker(cluster: &SimCluster) {
-    let (world, broker) = (&cluster.world, &cluster.broker);
+    let world = &cluster.world;
+    let broker = &cluster.broker;
     world.tell("the broker stops");
     broker.stop();
     world.pause(BROKEN_MS).await;
@@ -134,7 +135,8 @@ fn forget_newest(cluster: &SimCluster, node: &Node) {
 
 /// Removes the majority from one counter's quorum queues, or from all queues.
 pub(crate) async fn take_majority(cluster: &SimCluster, name: &str) {
-    let (world, broker) = (&cluster.world, &cluster.broker);
+    let world = &cluster.world;
+    let broker = &cluster.broker;
     let whose = (!world.happens(30)).then(|| format!(".{name}"));
     let is_meant = |queue: &str| whose.as_ref().is_none_or(|name| queue.ends_with(name));
     let named = whose.as_deref().unwrap_or("all");
@@ -148,7 +150,8 @@ pub(crate) async fn take_majority(cluster: &SimCluster, name: &str) {
 }
 
 pub(crate) async fn raise_alarm(cluster: &SimCluster) {
-    let (world, broker) = (&cluster.world, &cluster.broker);
+    let world = &cluster.world;
+    let broker = &cluster.broker;
     world.tell("the broker accepts no messages");
     broker.set_alarm(true);
     world.pause(BROKEN_MS).await;
@@ -158,8 +161,10 @@ pub(crate) async fn raise_alarm(cluster: &SimCluster) {
 
 /// Replaces the broker's disk. Nothing that was acknowledged may be on that disk only.
 pub(crate) async fn forget(cluster: &Arc<SimCluster>, coordinators: usize) {
-    let (world, broker) = (&cluster.world, &cluster.broker);
-    let (copy, copied_at) = (broker.image(true), Instant::now());
+    let world = &cluster.world;
+    let broker = &cluster.broker;
+    let copy = broker.image(true);
+    let copied_at = Instant::now();
     world.pause(BROKEN_MS).await;
     if world.happens(30) {
         // A more recent image would be indistinguishable from the current state.
@@ -197,7 +202,8 @@ pub(crate) fn disconnect(cluster: &SimCluster, name: &str, coordinator: usize) {
 
 /// Blocks traffic between a node and the broker for a while, in one or both directions.
 pub(crate) async fn cut_off(cluster: &SimCluster, name: &str, coordinator: usize) {
-    let (world, broker) = (&cluster.world, &cluster.broker);
+    let world = &cluster.world;
+    let broker = &cluster.broker;
     let client = client(cluster, name, coordinator);
     let directions = match world.below(3) {
         0 => &[Direction::ToNode][..],
@@ -215,7 +221,8 @@ pub(crate) async fn cut_off(cluster: &SimCluster, name: &str, coordinator: usize
 
 /// Pauses the process of a counter or of a coordinator.
 pub(crate) async fn pause_process(cluster: &SimCluster, name: &str, coordinator: usize) {
-    let (world, broker) = (&cluster.world, &cluster.broker);
+    let world = &cluster.world;
+    let broker = &cluster.broker;
     let counter = cluster
         .process(name)
         .map(|process| (process.client, process.supervisor));

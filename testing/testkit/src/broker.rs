@@ -227,7 +227,8 @@ impl Broker {
     /// Waits until all nodes form one cluster again. If they stay apart, restarts the application
     /// of a node, as an operator does.
     pub fn unite(&self, number: usize) {
-        let (node, count) = (self.node(number), self.nodes.len() as u64);
+        let node = self.node(number);
+        let count = self.nodes.len() as u64;
         let deadline = Instant::now() + REUNION_LIMIT;
         while node.running_nodes() != Ok(count) {
             if Instant::now() > deadline {

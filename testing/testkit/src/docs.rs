@@ -31,7 +31,8 @@ pub fn blocks(heading: &str, language: &str) -> Vec<String> {
     let text = pages.map(page).concat().replace("\\\n", "");
     let mut lines = text.lines().skip_while(|line| *line != heading);
     assert!(lines.next().is_some(), "the pages have no {heading}");
-    let (mut blocks, mut open) = (Vec::new(), None);
+    let mut blocks = Vec::new();
+    let mut open = None;
     for line in lines.take_while(|line| !line.starts_with('#')) {
         let unindented = line.trim_start();
         let marker = unindented.strip_prefix("```");

@@ -75,7 +75,8 @@ impl Node {
 
     /// The same with [`process::MANY_CORES`], which also applies after a restart.
     pub fn start_with_many_cores(flags: &[&str]) -> Self {
-        let (dir, mut command) = (tempfile::tempdir().expect("a directory"), headcount());
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut command = headcount();
         command.envs(process::MANY_CORES);
         let mut node = Self::start_by(command, &dir.path().join("data"), flags, dir);
         node.restart_env = &process::MANY_CORES;
@@ -234,7 +235,8 @@ impl ApiResponse {
 
     pub async fn try_of(request: RequestBuilder) -> reqwest::Result<Self> {
         let response = request.send().await?;
-        let (status, headers) = (response.status(), response.headers().clone());
+        let status = response.status();
+        let headers = response.headers().clone();
         let text = response.text().await?;
         let json = serde_json::from_str(&text).unwrap_or_default();
         Ok(Self {

@@ -387,7 +387,10 @@ mod tests {
     #[test]
     fn spends_are_timed_and_checked_again() {
         let spend = |script: &mut Script, ms, outcome| {
-            let (number, quota, id, amount) = (ms, 0, format!("s{ms}"), 1);
+            let number = ms;
+            let quota = 0;
+            let id = format!("s{ms}");
+            let amount = 1;
             script.note(
                 ms,
                 Entry::Spend(SpendEvent::Attempted {

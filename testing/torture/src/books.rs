@@ -52,10 +52,8 @@ impl Books {
 
     /// Closes the next period with `program`, which may be an earlier release.
     pub(crate) fn close(&mut self, mut program: Command, cluster: &Cluster) {
-        let (from, url) = (
-            self.end(),
-            cluster.coordinators()[0].url().expect("a coordinator"),
-        );
+        let from = self.end();
+        let url = cluster.coordinators()[0].url().expect("a coordinator");
         self.closings += 1;
         program.arg("close").arg(&self.folder);
         program.args([

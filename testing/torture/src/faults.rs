@@ -233,7 +233,8 @@ impl Scene<'_> {
     }
 
     async fn wait_for_lock_members(&self, count: u64) {
-        let (vhost, node) = (&self.cluster.vhost, self.cluster.broker.node(0));
+        let vhost = &self.cluster.vhost;
+        let node = self.cluster.broker.node(0);
         wait::until("all members of the spend lock", async || {
             let voters = vhost.voters(node, SPEND_LOCK);
             (voters == Ok(count)).ok_or(voters)
@@ -382,7 +383,8 @@ impl Scene<'_> {
             decisions.await.is_ok(),
             "spends did not resume within {SPEND_FAILOVER_LIMIT:?} while {node} was down"
         );
-        let (since, probes) = (Instant::now(), self.load.exact_probes());
+        let since = Instant::now();
+        let probes = self.load.exact_probes();
         self.load.flows_within(LOAD_FAILOVER_LIMIT).await;
         let left = LOAD_FAILOVER_LIMIT.saturating_sub(since.elapsed());
         wait::until_within("exact strong reads of new posts", left, async || {

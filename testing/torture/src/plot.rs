@@ -63,7 +63,8 @@ fn curve(
         .set_label_area_size(LabelAreaPosition::Left, LEFT)
         .build_cartesian_2d(0.0..end_s(analysis), 0.0..top)?;
     let faults = analysis.faults.iter().map(|fault| {
-        let (begin, end) = (fault.begin_ms as f64 / 1e3, fault.end_ms as f64 / 1e3);
+        let begin = fault.begin_ms as f64 / 1e3;
+        let end = fault.end_ms as f64 / 1e3;
         Rectangle::new([(begin, 0.0), (end, top)], FAULTS.mix(0.12).filled())
     });
     chart.draw_series(faults)?;
@@ -103,7 +104,8 @@ fn rows_of_faults(area: &Area<'_>, analysis: &Analysis) -> Drawn {
         let row = kinds.iter().position(|kind| *kind == fault.kind);
         let row = row.unwrap_or_default() as f64;
         // A short one must be visible too.
-        let (begin, end) = (fault.begin_ms as f64 / 1e3, fault.end_ms as f64 / 1e3);
+        let begin = fault.begin_ms as f64 / 1e3;
+        let end = fault.end_ms as f64 / 1e3;
         let corners = [(begin, row + 0.2), (end.max(begin + 1.0), row + 0.8)];
         Rectangle::new(corners, FAULTS.filled())
     });

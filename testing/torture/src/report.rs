@@ -39,12 +39,14 @@ fn verdict(analysis: &Analysis) -> &'static str {
 }
 
 fn text(analysis: &Analysis, plot: &str) -> String {
-    let (start, verdict) = (&analysis.start, verdict(analysis));
+    let start = &analysis.start;
+    let verdict = verdict(analysis);
     let nodes = match start.broker_nodes {
         1 => "one node".to_owned(),
         count => format!("{count} nodes"),
     };
-    let (sightings, reads) = (analysis.sightings, analysis.exact_usage_reads);
+    let sightings = analysis.sightings;
+    let reads = analysis.exact_usage_reads;
     let events = format!("{sightings} sightings, {reads} exact answers about usage");
     let mut text = format!(
         "# Torture with RabbitMQ {}\n\n{verdict}\n\n```sh\n{}\n```\n\n| | |\n|---|---|\n",
@@ -181,8 +183,10 @@ fn faults(analysis: &Analysis) -> String {
         .to_owned();
     let kinds = analysis.kinds();
     for (kind, (count, without)) in &kinds {
-        let (name, description) = (kind.name(), kind.description());
-        let (write, read) = (seconds(without.write_ms), seconds(without.read_ms));
+        let name = kind.name();
+        let description = kind.description();
+        let write = seconds(without.write_ms);
+        let read = seconds(without.read_ms);
         let strong = seconds(without.strong_read_ms);
         let spend = without.spend_ms.map_or("none sent".to_owned(), seconds);
         let of_kind = analysis.faults.iter().filter(|fault| fault.kind == *kind);

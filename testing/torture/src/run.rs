@@ -152,7 +152,8 @@ fn arrive<F>(
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let (world, history) = (Arc::clone(world), history.clone());
+    let world = Arc::clone(world);
+    let history = history.clone();
     let note = move |ended: Result<(), JoinError>| {
         if let Err(error) = ended {
             history.note(Entry::Failure(message(&*error.into_panic())));
@@ -186,7 +187,8 @@ fn go_on<F>(
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let (world, history) = (Arc::clone(world), history.clone());
+    let world = Arc::clone(world);
+    let history = history.clone();
     tokio::spawn(async move {
         while !world.done.load(Ordering::SeqCst) {
             if let Err(error) = tokio::spawn(client(Arc::clone(&world))).await {

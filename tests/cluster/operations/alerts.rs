@@ -205,7 +205,8 @@ async fn alerts_fire_while_their_state_lasts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_raises_an_alert_until_it_is_renewed() {
-    let (mut certificate, probes) = (Certificate::new(), free_address().to_string());
+    let mut certificate = Certificate::new();
+    let probes = free_address().to_string();
     certificate.renew_until(now_ms() / 1_000 + 13 * 86_400);
     let flags = certificate.flags();
     let flags = flags.each_ref().map(String::as_str);
@@ -218,7 +219,8 @@ async fn a_certificate_raises_an_alert_until_it_is_renewed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_backup_raises_an_alert_until_the_next_one() {
-    let (data, backup) = (TempDir::new().expect("made"), TempDir::new().expect("made"));
+    let data = TempDir::new().expect("made");
+    let backup = TempDir::new().expect("made");
     let two_days_ago = format!(".last-backup-{}", now_ms() - 2 * 86_400_000);
     fs::write(data.path().join(two_days_ago), "").expect("written");
     let node = Node::start_in(data.path(), &[]);
@@ -234,7 +236,8 @@ async fn an_old_backup_raises_an_alert_until_the_next_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expiring_key_and_conflicting_readings_raise_alerts() {
-    let (data, probes) = (TempDir::new().expect("made"), free_address().to_string());
+    let data = TempDir::new().expect("made");
+    let probes = free_address().to_string();
     let dir = data.path().display().to_string();
     let key = |args: &[&str]| {
         let ran = run(&[&["key"], args, &["--data-dir", &dir]].concat());

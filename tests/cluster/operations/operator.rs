@@ -43,7 +43,8 @@ async fn stands_at_poison(cluster: &mut Cluster, name: &str) {
     let ready = ApiResponse::of(cluster.http.get(format!("{url}/readyz"))).await;
     assert_eq!(ready.status, 503, "{}", ready.text);
     assert!(ready.text.contains("skip-poison"), "{}", ready.text);
-    let (queue, node) = (Cluster::queue(name), cluster.broker.node(0));
+    let queue = Cluster::queue(name);
+    let node = cluster.broker.node(0);
     wait::until("a queue that has it back, and no consumer", async || {
         let vhost = &cluster.vhost;
         match (vhost.consumers(node, &queue), vhost.ready(node, &queue)) {
@@ -76,7 +77,8 @@ fn skip(cluster: &mut Cluster, name: &str) {
     let status = cluster.counter(name).process.terminate();
     assert_eq!(status.code(), Some(0), "a clean stop");
     // The queue hears of the closed connection after the counter has ended.
-    let (node, queue) = (cluster.broker.node(0), Cluster::queue(name));
+    let node = cluster.broker.node(0);
+    let queue = Cluster::queue(name);
     wait::until_blocking("no consumer", || {
         match cluster.vhost.consumers(node, &queue) {
             Ok(0) => Ok(()),

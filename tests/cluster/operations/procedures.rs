@@ -31,7 +31,8 @@ impl Posting {
 
     fn start(cluster: &mut Cluster) -> Self {
         let url = format!("{}/items", cluster.coordinator(0).process.url());
-        let (http, acknowledged) = (cluster.http.clone(), Arc::<AtomicU64>::default());
+        let http = cluster.http.clone();
+        let acknowledged = Arc::<AtomicU64>::default();
         let all = Arc::clone(&acknowledged);
         let task = tokio::spawn(async move {
             loop {
@@ -63,7 +64,8 @@ fn go_on_once_asked(counter: &Member, backups: u64) {
 
 /// Backs up a cluster by its coordinator. Returns the summary in text.
 pub(super) fn back_up_all(cluster: &mut Cluster, to: &str) -> String {
-    let (url, secret) = (cluster.coordinator(0).process.url(), cluster.secret());
+    let url = cluster.coordinator(0).process.url();
+    let secret = cluster.secret();
     let replaced = [
         ("http://coordinator:3000", &*url),
         ("/etc/headcount/secret", &secret),
@@ -185,7 +187,8 @@ async fn a_cluster_is_backed_up_and_restored_from_nothing() {
     let mut cluster = Cluster::start(Setup::new()).await;
     let posting = Posting::start(&mut cluster);
     let backups = tempfile::tempdir().expect("a directory");
-    let (to, secret) = (backups.path().join("c1"), cluster.secret());
+    let to = backups.path().join("c1");
+    let secret = cluster.secret();
     let to = to.display().to_string();
     let url = cluster.counter("c1").process.url();
     let [back_up] = &docs::commands("## Back up a cluster")[..] else {
@@ -206,7 +209,8 @@ async fn a_cluster_is_backed_up_and_restored_from_nothing() {
             .post_surely(0, &items("asd", 0, round * 5_000))
             .await;
         acknowledged = posting.acknowledged();
-        let (command, replaced) = (back_up.clone(), replaced.clone());
+        let command = back_up.clone();
+        let replaced = replaced.clone();
         let backup = tokio::task::spawn_blocking(move || {
             let replaced = replaced.each_ref().map(|(a, b)| (*a, &**b));
             docs::run(&command, &replaced).stdout
@@ -245,7 +249,8 @@ async fn a_restored_counter_continues_with_a_broker_that_kept_its_data() {
     let mut cluster = Cluster::start(Setup::new()).await;
     cluster.post_surely(0, &items("asd", 0, 100)).await;
     let backups = tempfile::tempdir().expect("a directory");
-    let (to, secret) = (backups.path().display().to_string(), cluster.secret());
+    let to = backups.path().display().to_string();
+    let secret = cluster.secret();
     let url = cluster.counter("c1").process.url();
     let args = [
         "backup",
@@ -280,7 +285,8 @@ async fn only_a_complete_counter_makes_a_backup() {
     let mut cluster = Cluster::start(Setup::new()).await;
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     cluster.shows(0, "asd", 10, "").await;
-    let (to, secret) = (cluster.data_dir("backup"), cluster.secret());
+    let to = cluster.data_dir("backup");
+    let secret = cluster.secret();
     let to = to.display().to_string();
     let back_up = |url: &str, secret: &str| {
         crate::node::run(&[

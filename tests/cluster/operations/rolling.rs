@@ -81,7 +81,9 @@ impl Clients {
     fn start(http: &Client, url: &str) -> Self {
         let requests = Arc::<AtomicU64>::default();
         let client = |number: u64| {
-            let (http, url, requests) = (http.clone(), url.to_owned(), Arc::clone(&requests));
+            let http = http.clone();
+            let url = url.to_owned();
+            let requests = Arc::clone(&requests);
             tokio::spawn(async move {
                 for round in 0.. {
                     let tenant = format!("t{number}");

@@ -67,10 +67,8 @@ async fn readings_are_purged_with_a_counter_down_and_again_once_it_is_back() {
     assert_eq!(purge(&mut cluster, &[]), Some(0));
     back_up_all(&mut cluster, &backup);
     cluster.counter("c2").process.kill();
-    let (alias, void) = (
-        reading("renamed", "ALIAS", 1),
-        json!({"tenant": "acme", "id": "VOID-ID"}),
-    );
+    let alias = reading("renamed", "ALIAS", 1);
+    let void = json!({"tenant": "acme", "id": "VOID-ID"});
     send(&mut cluster, "/readings", Some(&alias)).await;
     send(&mut cluster, "/readings/voids", Some(&void)).await;
 
@@ -166,7 +164,8 @@ async fn drain_and_finish(cluster: &mut Cluster, new: &Vhost) {
     let [check, accept] = &docs::commands("## Move to another broker")[..] else {
         panic!("another procedure");
     };
-    let (url, secret) = (cluster.coordinator(0).process.url(), cluster.secret());
+    let url = cluster.coordinator(0).process.url();
+    let secret = cluster.secret();
     let replaced = [("http://COORDINATOR", &*url), ("FILE", &secret)];
     let asked = docs::run(&format!("{accept} --yes"), &replaced).stderr;
     assert!(asked.contains(check), "{asked}");
@@ -197,7 +196,8 @@ async fn a_move_to_another_broker_keeps_every_post() {
 #[tokio::test(flavor = "multi_thread")]
 async fn counters_that_moved_too_early_go_back_for_the_posts_left_behind() {
     let mut cluster = start().await;
-    let (old, new) = (cluster.vhost.clone(), cluster.broker.new_vhost());
+    let old = cluster.vhost.clone();
+    let new = cluster.broker.new_vhost();
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     move_to(&mut cluster, &new, &NAMES);
     cluster.post_surely(0, &items("asd", 10, 10)).await;

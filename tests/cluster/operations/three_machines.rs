@@ -66,7 +66,8 @@ impl Addresses {
     }
 
     fn replace_in(&self, text: &str) -> String {
-        let (host, amqp) = (self.host, format!("127.0.0.1:{}", self.amqp_port));
+        let host = self.host;
+        let amqp = format!("127.0.0.1:{}", self.amqp_port);
         text.replace(&format!("rabbit@{host}"), &self.node_name())
             .replace(&format!("{host}:5672"), &amqp)
             .replace(&format!("{host}:3000"), &self.coordinator)
@@ -229,7 +230,8 @@ impl Site {
             .replace("m2", HOSTS[number])
             .replace("-1", &format!("-{}", self.examples));
         let printed = docs::run(&self.localize(&example), &[]).stdout;
-        let (count, total) = (self.examples, self.examples * EXAMPLE_TOKENS);
+        let count = self.examples;
+        let total = self.examples * EXAMPLE_TOKENS;
         let expected = format!(
             "1 accepted admitted limit total remaining meter=tokens,max={EXAMPLE_LIMIT} {total} {}",
             EXAMPLE_LIMIT - total
@@ -277,7 +279,9 @@ impl Site {
     async fn probe(&mut self, when: &str, numbers: &[usize]) {
         const STRONG_COUNT: &str = "/items/probe/count?consistency=strong";
         self.probes += numbers.len() as u64;
-        let (site, probes, since) = (&*self, self.probes, Instant::now());
+        let site = &*self;
+        let probes = self.probes;
+        let since = Instant::now();
         let waited = |answer: ApiResponse| {
             assert_eq!(answer.status, 200, "{when}: {}", answer.text);
             since.elapsed()

@@ -45,7 +45,8 @@ async fn a_backup_finds_the_healthy_coordinator_behind_a_name() {
     cluster.post_surely(0, &items("asd", 0, 7)).await;
     assert_eq!(cluster.exact_count(0, "asd", "").await, 7);
 
-    let (program, secret) = (env!("CARGO_BIN_EXE_headcount"), cluster.secret());
+    let program = env!("CARGO_BIN_EXE_headcount");
+    let secret = cluster.secret();
     let url = format!("--url=http://all-nodes:{port}");
     let back_up = |addresses: &[&str], to: &str| {
         let secret = format!("--cluster-secret-file={secret}");
@@ -67,8 +68,10 @@ async fn a_backup_waits_for_the_broker() {
     assert_eq!(cluster.exact_count(0, "asd", "").await, 7);
     cluster.counter("c1").links.down();
 
-    let (url, log) = (cluster.counter("c1").process.url(), cluster.data_dir("log"));
-    let (mut command, output) = (headcount(), fs::File::create(&log).unwrap());
+    let url = cluster.counter("c1").process.url();
+    let log = cluster.data_dir("log");
+    let mut command = headcount();
+    let output = fs::File::create(&log).unwrap();
     command.args(["backup", "--url", &url, "--cluster-secret-file"]);
     command.arg(cluster.secret());
     command.arg("--to").arg(cluster.data_dir("backup"));

@@ -109,7 +109,8 @@ async fn the_unread_queue_of_a_leaving_replica_stays_and_is_waited_for() {
         let answer = cluster.get(0, "/items/asd/count?timeout_ms=1000").await;
         assert_ne!(answer.json["exact"], true, "{}", answer.text);
     }
-    let (url, secret) = (cluster.coordinator(0).process.url(), cluster.secret());
+    let url = cluster.coordinator(0).process.url();
+    let secret = cluster.secret();
     let to = cluster.data_dir("backup").display().to_string();
     let ran = run(&[
         "backup",

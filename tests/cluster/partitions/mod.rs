@@ -47,7 +47,8 @@ async fn check_shares(mut cluster: Cluster, all: u64) {
         cluster.post_surely(0, &items("asd", first, 10_000)).await;
     }
     cluster.shows(0, "asd", all, "").await;
-    let (replicas, names) = (cluster.replicas_hold(all).await, cluster.running());
+    let replicas = cluster.replicas_hold(all).await;
+    let names = cluster.running();
     for field in ["items", "disk_bytes"] {
         let share = |name: &String| -> u64 {
             let own = replicas
@@ -141,7 +142,8 @@ async fn reads_name_the_unavailable_partitions_while_two_counters_are_down() {
     let mut cluster = Cluster::start(Setup::new().divided().patient()).await;
     let listed = cluster.replicas_hold(0).await;
     let holders = |partition: u16| -> Vec<&str> {
-        let (suffix, names) = (format!("-p{partition}"), listed.keys());
+        let suffix = format!("-p{partition}");
+        let names = listed.keys();
         names
             .filter_map(|name| name.strip_suffix(&suffix))
             .collect()
@@ -263,7 +265,8 @@ async fn a_cluster_with_more_counters_begins_with_backups_of_each_partition() {
         let (name, _) = replica_of(partition, &listed);
         let backup = next.data_dir(&format!("backup-of-{name}"));
         let backup = backup.display().to_string();
-        let (url, secret) = (listed[&name]["url"].as_str(), cluster.secret());
+        let url = listed[&name]["url"].as_str();
+        let secret = cluster.secret();
         let from = ["backup", "--url", url.expect("a URL"), "--counter", &name];
         let to = ["--to", &backup, "--cluster-secret-file", &secret];
         cluster.operate(&[&from[..], &to].concat());
@@ -306,7 +309,8 @@ async fn a_directory_of_another_partition_is_refused() {
     let held = std::fs::read_dir(&dir).expect("listed");
     let held = held.map(|entry| entry.expect("listed").path());
     let held: Vec<_> = held.filter(|path| path.is_dir()).collect();
-    let (one, other) = (&held[0], dir.join("p9of10"));
+    let one = &held[0];
+    let other = dir.join("p9of10");
     std::fs::rename(one, &other).expect("moved");
     member.process.restart();
     assert_eq!(member.process.wait().code(), Some(2));

@@ -77,11 +77,13 @@ impl Prober {
         while cluster.exact_count(0, "t000", "").await == 0 {
             load.flows().await;
         }
-        let (url, http) = (cluster.coordinator(0).process.url(), cluster.http.clone());
+        let url = cluster.coordinator(0).process.url();
+        let http = cluster.http.clone();
         let is_done = Arc::new(AtomicBool::new(false));
         let is_asked_to_end = Arc::clone(&is_done);
         let client = tokio::spawn(async move {
-            let (mut longest, mut served) = (Duration::ZERO, Instant::now());
+            let mut longest = Duration::ZERO;
+            let mut served = Instant::now();
             while !is_asked_to_end.load(Ordering::SeqCst) {
                 // The load has posted this item before, so its ledger stays right.
                 let item = json!({"tenant": "t000", "id": "i0"});

@@ -96,7 +96,8 @@ async fn a_disk_is_lost_during_a_change() {
         is_only.ok_or(format!("{listed:?}"))
     })
     .await;
-    let (prefix, url) = (format!("headcount.{}of4", &former[3..]), cluster.amqp_url());
+    let prefix = format!("headcount.{}of4", &former[3..]);
+    let url = cluster.amqp_url();
     let flags = ["--prefix", &prefix, "--amqp-url", &url, "--yes"];
     let secret = ["--cluster-secret-file", &cluster.secret()];
     cluster.operate(&[&["remove-counter", &former][..], &flags, &secret].concat());
@@ -132,7 +133,8 @@ async fn a_cluster_migrates_from_flags_to_one_counters_file() {
     setup.counters_file = false;
     let mut cluster = Cluster::start(setup).await;
     let mut load = Load::light(&cluster).await;
-    let (mut held, file) = (replicas(&mut cluster).await, cluster.counters_file());
+    let mut held = replicas(&mut cluster).await;
+    let file = cluster.counters_file();
     std::fs::write(&file, "c1,c2,c3,c4").expect("written");
     let with_file = ["--counters-file".as_ref(), file.as_os_str()];
     cluster.replace_flag("coordinator-0", "--counters", &with_file);

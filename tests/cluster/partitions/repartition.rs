@@ -28,7 +28,8 @@ async fn a_cluster_is_repartitioned_through_a_backup() {
     };
     assert!(divide(&stopped).stderr.contains("belongs to a counter"));
     old.counter("c1").process.restart();
-    let (url, secret) = (old.counter("c1").process.url(), old.secret());
+    let url = old.counter("c1").process.url();
+    let secret = old.secret();
     old.operate(&[
         "backup",
         "--url",

@@ -92,7 +92,8 @@ async fn status_warns_of_the_policies_and_members_of_the_spend_lock() {
         management: true,
         ..Nodes::default()
     });
-    let (node, setup) = (broker.node(0), Setup::on(broker.clone()));
+    let node = broker.node(0);
+    let setup = Setup::on(broker.clone());
     let mut cluster = Cluster::prepare(setup.counters(&["c1"]).partitions(2, 1));
     let url = format!(
         "http://{USER}:{PASSWORD}@127.0.0.1:{}",
@@ -102,10 +103,8 @@ async fn status_warns_of_the_policies_and_members_of_the_spend_lock() {
     cluster.start_counter_through(&[0], "c1");
     spend(&mut cluster).await;
 
-    let (vhost, ttl) = (
-        cluster.vhost.name().to_owned(),
-        r#"{"message-ttl":9000000}"#,
-    );
+    let vhost = cluster.vhost.name().to_owned();
+    let ttl = r#"{"message-ttl":9000000}"#;
     node.run(
         "rabbitmqctl",
         &["set_policy", "-p", &vhost, "ttl", "lock", ttl],
@@ -143,7 +142,8 @@ async fn spends_resume_once_a_spend_lock_without_a_majority_is_deleted() {
     let broker = Broker::of_three();
     let mut cluster = Cluster::start(Setup::on(broker.clone()).counters(&["c1"])).await;
     spend(&mut cluster).await;
-    let (node, vhost) = (broker.node(0), cluster.vhost.name().to_owned());
+    let node = broker.node(0);
+    let vhost = cluster.vhost.name().to_owned();
     let queue = "headcount.spend-lock";
     node.run(
         "rabbitmq-queues",

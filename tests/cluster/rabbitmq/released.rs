@@ -44,7 +44,8 @@ async fn fill_broker(cluster: &Cluster, release: &str, is_kept: fn(&str) -> bool
             continue;
         }
         let body = BASE64.decode(body.as_bytes()).unwrap();
-        let (options, properties) = (BasicPublishOptions::default(), BasicProperties::default());
+        let options = BasicPublishOptions::default();
+        let properties = BasicProperties::default();
         let sent = channel.basic_publish("".into(), queue.into(), options, &body, properties);
         assert!(sent.await.unwrap().await.unwrap().is_ack());
     }

@@ -80,7 +80,8 @@ async fn queues_that_are_made_again_under_load_lose_nothing() {
 
 /// A policy for all queues of the broker matches those of counters, too.
 async fn warns_of_a_policy(cluster: &mut Cluster) {
-    let (broker, vhost) = (cluster.broker.clone(), cluster.vhost.name().to_owned());
+    let broker = cluster.broker.clone();
+    let vhost = cluster.vhost.name().to_owned();
     let set = |command, args: &[&str]| {
         let args = [&[command, "-p", &vhost], args].concat();
         broker.node(0).run("rabbitmqctl", &args);
@@ -91,7 +92,8 @@ async fn warns_of_a_policy(cluster: &mut Cluster) {
     // Without statistics, queues come without their policies before RabbitMQ 4.2.5.
     let off = "application:set_env(rabbitmq_management, disable_management_stats, true)";
     broker.node(0).eval(off);
-    let (others, expires) = ("^(?!headcount)|ITEMS", r#"{"expires":9000000}"#);
+    let others = "^(?!headcount)|ITEMS";
+    let expires = r#"{"expires":9000000}"#;
     set("set_policy", &["--priority=2", "others", others, expires]);
     let refuses = r#"{"max-length":100000,"overflow":"reject-publish"}"#;
     set("set_policy", &["--priority=1", "hosted", ".*", refuses]);

@@ -25,7 +25,8 @@ fn pair() -> Setup {
 
 /// The backup of a staging copy of `original`, in which somebody has made a change.
 async fn staged(original: &Path, change: &Change) -> TempDir {
-    let (dir, http) = (TempDir::new(), client_builder().build().expect("built"));
+    let dir = TempDir::new();
+    let http = client_builder().build().expect("built");
     let dir = dir.expect("a directory");
     let to = text(dir.path());
     succeeds(&["restore", "--from", text(original), "--data-dir", to]);
@@ -45,7 +46,8 @@ fn restart_c1_from(cluster: &mut Cluster, backup: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_staging_copy_with_a_change_of_any_kind_needs_adopt() {
     let mut cluster = Cluster::start(pair()).await;
-    let (http, url) = (cluster.http.clone(), cluster.coordinator(0).process.url());
+    let http = cluster.http.clone();
+    let url = cluster.coordinator(0).process.url();
     kinds::post_base(&http, &url).await;
     let before = bill(&http, &url).await;
     let own = backup(&url, &["--cluster-secret-file", &cluster.secret()]);
@@ -74,7 +76,8 @@ async fn the_own_backup_joins_beside_a_peer_that_is_behind_and_undoes_no_change(
     cluster.start_coordinators();
     cluster.start_counters();
     cluster.wait_until_complete().await;
-    let (http, url) = (cluster.http.clone(), cluster.coordinator(0).process.url());
+    let http = cluster.http.clone();
+    let url = cluster.coordinator(0).process.url();
     // An expiry reads its result, and the coordinator's startup read needs both replicas.
     cluster.exact_count(0, "nobody", "").await;
     disk.fill();
@@ -116,7 +119,8 @@ async fn the_own_backup_joins_beside_a_peer_that_is_behind_and_undoes_no_change(
 /// Neither has a post that the other lacks, so only the restore of the copy tells them apart.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_from_mondays_backup_takes_tuesdays_but_not_that_of_a_staging_copy() {
-    let (node, change) = (Node::start(&["--partitions", "2"]), &kinds::changes()[0]);
+    let node = Node::start(&["--partitions", "2"]);
+    let change = &kinds::changes()[0];
     let mut cluster = Cluster::prepare(pair());
     kinds::post_base(&cluster.http, node.url()).await;
     let monday = backup(node.url(), &[]);
@@ -140,13 +144,15 @@ async fn a_cluster_from_mondays_backup_takes_tuesdays_but_not_that_of_a_staging_
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_keeps_a_change_whose_loss_the_cluster_has_accepted() {
     let mut cluster = Cluster::start(Setup::new().counters(&["c1"])).await;
-    let (http, url) = (cluster.http.clone(), cluster.coordinator(0).process.url());
+    let http = cluster.http.clone();
+    let url = cluster.coordinator(0).process.url();
     let secret = cluster.secret();
     let flags = ["--cluster-secret-file", &secret];
     let back_up =
         |to: &Path| run(&[&["backup", "--url", &url, "--to", text(to)], &flags[..]].concat());
     kinds::post_base(&http, &url).await;
-    let (monday, mut copies) = (backup(&url, &flags), Vec::new());
+    let monday = backup(&url, &flags);
+    let mut copies = Vec::new();
     // Each copy differs from the cluster in all changes so far, of which the first adds no key.
     let mut changes = kinds::changes();
     changes.sort_by_key(|change| change.name != "a correction");

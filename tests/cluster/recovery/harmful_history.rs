@@ -164,7 +164,8 @@ async fn the_deletions_of_another_service_are_judged_against_all_partitions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_of_the_cluster_joins_it_and_undoes_nothing() {
     let mut cluster = Cluster::start(pair()).await;
-    let (url, secret) = (cluster.coordinator(0).process.url(), cluster.secret());
+    let url = cluster.coordinator(0).process.url();
+    let secret = cluster.secret();
     for tenant in ["asd", "early", "late"] {
         cluster.post_surely(0, &items(tenant, 0, 100)).await;
     }

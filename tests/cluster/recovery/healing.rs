@@ -87,7 +87,8 @@ async fn a_removed_counter_stays_removed() {
     let mut cluster = Cluster::start(Setup::new()).await;
     cluster.start_counter("c4", &[]);
     cluster.wait_for_state("c4", "complete").await;
-    let (url, queue) = (cluster.amqp_url(), Cluster::queue("c4"));
+    let url = cluster.amqp_url();
+    let queue = Cluster::queue("c4");
     let refused = crate::node::run(&["remove-counter", "c4", "--amqp-url", &url, "--yes"]);
     assert!(!refused.status.success(), "it runs: {}", refused.stdout);
     cluster.counter("c4").process.terminate();

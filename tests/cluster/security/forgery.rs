@@ -53,7 +53,8 @@ impl Stranger {
 
     /// Records every announcement from now on.
     async fn record(&self) {
-        let (queue, table) = ("headcount.presence.stranger", FieldTable::default);
+        let queue = "headcount.presence.stranger";
+        let table = FieldTable::default;
         let exclusive = QueueDeclareOptions::exclusive();
         let declared = self.channel.queue_declare(queue.into(), exclusive, table());
         declared.await.expect("a queue");

@@ -50,7 +50,8 @@ async fn a_coordinator_of_partitions_needs_keys_and_no_key_is_the_secret() {
     cluster.start_coordinator_through(&[0], &COUNTERS, &[&file]);
     cluster.start_counters();
     let url = cluster.coordinator(0).process.url();
-    let (counter, http) = (cluster.counter("c1").process.url(), Client::new());
+    let counter = cluster.counter("c1").process.url();
+    let http = Client::new();
     let post = async |key: &str, tenant| {
         let request = http.post(format!("{url}/items")).bearer_auth(key.trim());
         ApiResponse::of(request.json(&items(tenant, 0, 50))).await
@@ -94,7 +95,8 @@ async fn a_cluster_with_keys_checks_voids_and_is_not_restored_open() {
     let mut cluster = Cluster::prepare(setup());
     cluster.start_coordinator_through(&[0], &COUNTERS, &[&file]);
     cluster.start_counters();
-    let (url, secret) = (cluster.coordinator(0).process.url(), cluster.secret());
+    let url = cluster.coordinator(0).process.url();
+    let secret = cluster.secret();
     let at = |line: &str, input: &str| {
         let mut command = headcount();
         command.args(line.split(' ')).args(["--url", &url]);

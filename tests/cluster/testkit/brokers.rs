@@ -31,7 +31,8 @@ fn filled(node: &BrokerNode, vhost: &Vhost, count: u64) -> Client {
 fn virtual_hosts_are_isolated_and_their_queues_can_be_managed() {
     let broker = Broker::shared();
     let node = broker.node(0);
-    let (one, two) = (broker.new_vhost(), broker.new_vhost());
+    let one = broker.new_vhost();
+    let two = broker.new_vhost();
     let mut client = filled(node, &one, 3);
     assert!(one.has_queue(node, "q"));
     assert!(!two.has_queue(node, "q"));
@@ -49,7 +50,8 @@ fn virtual_hosts_are_isolated_and_their_queues_can_be_managed() {
     assert!(!one.has_queue(node, "q"));
     assert!(one.exchanges(node).is_empty());
 
-    let (name, clone) = (Vhost::named(one.name()), one.clone());
+    let name = Vhost::named(one.name());
+    let clone = one.clone();
     drop(one);
     assert!(name.exists(node));
     drop(clone);

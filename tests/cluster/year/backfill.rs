@@ -45,11 +45,13 @@ pub async fn send(http: &Client, url: &str, day: Date) -> Totals {
 }
 
 async fn send_bodies(http: &Client, url: &str, connection: u64, start_s: i64) -> Totals {
-    let (begun, mut sent) = (Instant::now(), Totals::default());
+    let begun = Instant::now();
+    let mut sent = Totals::default();
     while begun.elapsed() < SENDING_TIME {
         let mut body = String::new();
         for number in sent.readings..sent.readings + BODY_READINGS {
-            let (time, tokens) = (start_s + (number % 36_000) as i64, number % 4_000);
+            let time = start_s + (number % 36_000) as i64;
+            let tokens = number % 4_000;
             let id = u128::from(number * CONNECTIONS + connection).wrapping_mul(SCATTER);
             let user = number * 7_919 % 50_000;
             writeln!(

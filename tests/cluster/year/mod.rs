@@ -64,7 +64,8 @@ fn memory_bytes_max() -> u64 {
         ("corrections", 3),
         ("running totals", 6),
     ];
-    let (base_mib, connections_mib) = (34, 6 * 8);
+    let base_mib = 34;
+    let connections_mib = 6 * 8;
     let of_memory_mb = MEMORY_BYTES * twelfths.iter().map(|(_, part)| part).sum::<u64>() / 12;
     ((base_mib + connections_mib) << 20) + of_memory_mb
 }
@@ -92,7 +93,8 @@ impl Year {
         std::os::unix::fs::symlink(program(), dir.path().join("bin/headcount")).unwrap();
         fs::write(dir.path().join("retain.sh"), monthly_job()).unwrap();
         let purchase = |tenant| {
-            let (time, values) = (instant(FIRST_DAY), json!({"credits": -CREDITS}));
+            let time = instant(FIRST_DAY);
+            let values = json!({"credits": -CREDITS});
             json!({"tenant": tenant, "id": "payment", "time": time, "values": values})
         };
         post(&cluster, &url, &json!(TENANTS.map(purchase))).await;
@@ -135,7 +137,8 @@ impl Year {
 
     /// Closes the month that ends at the start of the month `next`, and checks all invoices.
     async fn close(&mut self, next: i32) {
-        let (from, to) = (month(next - 1), month(next));
+        let from = month(next - 1);
+        let to = month(next);
         if next > 1 {
             self.post_usage(month(next - 2).last_of_month(), 3).await;
         }
@@ -244,7 +247,9 @@ impl Year {
         let next_day = day + 1.day();
         self.spender.spend_on(next_day).await;
         assert_eq!(self.spender.model().failures, [""; 0]);
-        let (tenant, from, to) = (backfill::TENANT, instant(day), instant(next_day));
+        let tenant = backfill::TENANT;
+        let from = instant(day);
+        let to = instant(next_day);
         for (measure, total) in [("count", sent.readings), ("sum", sent.tokens)] {
             let query = format!("measure={measure}&from={from}&to={to}&consistency=strong");
             let path = format!("/items/{tenant}/meters/tokens?{query}&timeout_ms=30000");

@@ -63,7 +63,8 @@ impl Spender {
     pub fn start(http: Client, url: &str, first_day: Date) -> Self {
         let (today, clock) = watch::channel(Some(first_day));
         let (report, rounds) = watch::channel((first_day, 0));
-        let (model, url) = (Arc::<Mutex<Model>>::default(), format!("{url}/spend"));
+        let model = Arc::<Mutex<Model>>::default();
+        let url = format!("{url}/spend");
         let kept = Arc::clone(&model);
         let task = tokio::spawn(async move {
             for number in 0.. {
@@ -111,13 +112,16 @@ impl Spender {
 }
 
 fn spend(tenant: &str, number: u64, day: Date) -> Value {
-    let (user, month) = (format!("u{}", number % 100), day.first_of_month());
+    let user = format!("u{}", number % 100);
+    let month = day.first_of_month();
     let limit = |from: Date, to: Date| {
-        let (from, to) = (instant(from), instant(to));
+        let from = instant(from);
+        let to = instant(to);
         json!({"meter": "tokens", "max": CREDITS, "from": from, "to": to})
     };
     let monthly = limit(month, month + 1.month());
-    let (mut seats, mut daily) = (monthly.clone(), limit(day, day + 1.day()));
+    let mut seats = monthly.clone();
+    let mut daily = limit(day, day + 1.day());
     (seats["measure"], seats["of"]) = (json!("distinct"), json!("user"));
     daily["where"] = json!([format!("user:{user}")]);
     json!({

@@ -141,7 +141,8 @@ async fn an_id_is_reported_as_new_to_only_one_post() {
             let mut told = 0;
             let mut ids = HashSet::new();
             for post in 0..POSTS {
-                let (first, count) = (post * 10 + client % 3, 1 + (client + post) % 40);
+                let first = post * 10 + client % 3;
+                let count = 1 + (client + post) % 40;
                 let answer = node.post(&items("n", first, count)).await;
                 assert_eq!(answer.status, 200, "{}", answer.text);
                 let new = answer.json["new"].as_u64().expect("told");

@@ -165,7 +165,8 @@ async fn an_invoice_run_has_each_tenant_and_group_once_at_any_page_size() {
     let tenants = || (0..48_u64).map(|at| (format!("t{at:02}"), 1 + at % 7));
     for partitions in ["1", "3"] {
         let node = Node::start(&["--partitions", partitions]);
-        let (mut readings, mut grouped) = (Vec::new(), Vec::new());
+        let mut readings = Vec::new();
+        let mut grouped = Vec::new();
         for (tenant, users) in tenants() {
             readings.extend((0..2 * users).map(|id| used(&tenant, id, 1 + id % 2, "l", id / 2)));
             readings.push(used(&tenant, 99, 1, "s", 0));
@@ -267,10 +268,8 @@ async fn a_digest_follows_from_the_list_and_adjacent_periods_add_up() {
         let node = Node::start(&["--partitions", &partitions.to_string()]);
         // Enough for a summary of each day in each partition.
         let readings = (0..600 * partitions).map(|id: u64| {
-            let (model, user) = (
-                ["l", "s", ""][id as usize % 3],
-                (!id.is_multiple_of(11)).then_some(id),
-            );
+            let model = ["l", "s", ""][id as usize % 3];
+            let user = (!id.is_multiple_of(11)).then_some(id);
             let mut reading = used("m", id, 1 + id % 2, model, user);
             reading["values"] = json!({"bytes": id, "cost": format!("-{id}.250")});
             reading
@@ -288,7 +287,8 @@ async fn a_digest_follows_from_the_list_and_adjacent_periods_add_up() {
 #[tokio::test]
 async fn the_checker_accepts_all_reads_of_random_corrections_and_voids() {
     let node = Node::start(&["--partitions", "3"]);
-    let (mut readings, mut dice) = (Readings::default(), Dice::new());
+    let mut readings = Readings::default();
+    let mut dice = Dice::new();
     for turn in (0..READ_TURNS).cycle().take(64) {
         let drawn = readings.draw(&mut dice);
         let (path, body) = readings.request(drawn);

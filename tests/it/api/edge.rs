@@ -75,10 +75,8 @@ fn malformed_http_gets_a_problem_response() {
 #[test]
 fn a_head_may_have_exactly_96_kib() {
     let node = Node::start(&[]);
-    let (begin, end) = (
-        "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX: ",
-        "\r\n\r\n",
-    );
+    let begin = "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX: ";
+    let end = "\r\n\r\n";
     for (bytes, status) in [(96 << 10, 200), ((96 << 10) + 1, 431), (100 << 10, 431)] {
         let value = "b".repeat(bytes - begin.len() - end.len());
         let answer = raw(&node, &format!("{begin}{value}{end}"));

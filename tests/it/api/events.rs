@@ -105,14 +105,16 @@ async fn an_event_is_an_item_with_a_time_and_survives_a_kill() {
 
 #[tokio::test]
 async fn an_event_without_a_time_gets_the_current_time() {
-    let (node, from) = (Node::start(&[]), this_quarter());
+    let node = Node::start(&[]);
+    let from = this_quarter();
     post(&node, &[], &json!({"id": "1", "tenant": "a"})).await;
     assert_eq!(since(&node, from).await, 1);
 }
 
 #[tokio::test]
 async fn items_are_dated_only_with_the_setting_and_only_by_the_clock() {
-    let (mut node, from) = (Node::start(&[]), this_quarter());
+    let mut node = Node::start(&[]);
+    let from = this_quarter();
     node.post(&json!({"id": "1", "tenant": "a"})).await;
     node.kill_and_restart(&["--date-items"]);
     let items = json!([
@@ -152,14 +154,16 @@ async fn a_post_is_all_or_nothing_unless_it_is_partial() {
 async fn events_have_the_formats_and_limits_of_items() {
     let node = Node::start(&["--items-max", "2", "--body-bytes-max", "1000"]);
     let line = |id| format!("{}\n", json!({"id": id, "tenant": "a", "time": NOON}));
-    let (lines, packed) = (line(1) + &line(2), ("content-encoding", "gzip"));
+    let lines = line(1) + &line(2);
+    let packed = ("content-encoding", "gzip");
     let answer = send(&node, "/events", &[NDJSON, packed], gzip(&lines)).await;
     assert_eq!(answer.json["accepted"], 2, "{}", answer.text);
     let undeclared = send(&node, "/events", &[], lines).await;
     undeclared.assert_problem(400, "malformed-body");
     assert!(undeclared.text.contains(NDJSON.1), "{}", undeclared.text);
     let three = json!(["3", "4", "5"].map(cloud_event)).to_string();
-    let (long, text) = (" ".repeat(1_001), ("content-type", "text/plain"));
+    let long = " ".repeat(1_001);
+    let text = ("content-type", "text/plain");
     for (headers, body, status, kind) in [
         (
             vec![NDJSON],
@@ -283,8 +287,10 @@ async fn a_key_posts_and_reads_the_events_of_its_tenants_only() {
     let dir = tempfile::tempdir().expect("a directory");
     let key = |name, tenant| add(dir.path(), name, &["--scope=write", "--scope=read", tenant]);
     let [of_a, of_b] = [key("a", "--tenant=a"), key("b", "--prefix=b")];
-    let (bearer_a, bearer_b) = (format!("Bearer {of_a}"), format!("Bearer {of_b}"));
-    let (a, b) = (("authorization", &*bearer_a), ("authorization", &*bearer_b));
+    let bearer_a = format!("Bearer {of_a}");
+    let bearer_b = format!("Bearer {of_b}");
+    let a = ("authorization", &*bearer_a);
+    let b = ("authorization", &*bearer_b);
     let node = Node::start_in(dir.path(), &[]);
     let event = |tenant| json!({"id": "1", "tenant": tenant, "time": NOON});
     for (headers, body) in [

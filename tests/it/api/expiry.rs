@@ -195,7 +195,8 @@ async fn looked_up(node: &Node) -> Value {
 async fn lookups_show_expired_revisions_until_the_tenant_is_erased() {
     let mut node = filled(&FLAGS).await;
     expire(&node, HORIZON).await;
-    let (mut revised, mut tokens) = (reading("a", 1, 1, 5, "m"), reading("a", 2, 15, 0, "m"));
+    let mut revised = reading("a", 1, 1, 5, "m");
+    let mut tokens = reading("a", 2, 15, 0, "m");
     revised["revision"] = json!(4);
     tokens["values"] = json!({"tokens": 1});
     post(&node, "/readings", json!([revised, tokens])).await;

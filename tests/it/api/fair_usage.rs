@@ -31,11 +31,13 @@ async fn fill(node: &Node, key: &str, tenant: &str) {
 
 /// Reads the usage of `b` while the key `greedy` keeps asking for `targets`, and is refused.
 async fn contend(node: &Node, greedy: &str, targets: &[&str], polite: &str) {
-    let (asked, refused) = (AtomicU32::new(0), AtomicU32::new(0));
+    let asked = AtomicU32::new(0);
+    let refused = AtomicU32::new(0);
     let read = async |key: &str, target: &str| {
         // Each has another period, or a counter would remember the answer.
         let number = asked.fetch_add(1, Ordering::Relaxed);
-        let (year, month) = (2026 + number / 12 % 7_000, 1 + number % 12);
+        let year = 2026 + number / 12 % 7_000;
+        let month = 1 + number % 12;
         let target = format!("{target}&from=2025-01-01&to={year}-{month:02}-01");
         ApiResponse::of(node.request(Method::GET, &target).bearer_auth(key)).await
     };

@@ -133,7 +133,8 @@ async fn named_values_keep_their_dimensions() {
             "tenant": "a", "id": tokens, "tokens": tokens, name: field,
         })
     };
-    let (target, large) = ("/readings?values=tokens", json!({"model": "large"}));
+    let target = "/readings?values=tokens";
+    let large = json!({"model": "large"});
     assert_accepted(&node, target, &reading(1, "dimensions", large.clone())).await;
     assert_accepted(&node, target, &reading(2, "dimensions", json!(1536))).await;
     let without = reading(4, "dimensions", large.clone());

@@ -47,7 +47,8 @@ pub(crate) async fn measures(node: &Node, tenant: &str, rest: &str) -> Value {
 
 /// All pages of a read.
 pub(crate) async fn pages(node: &Node, path: &str, key: &str) -> Vec<Value> {
-    let (mut pages, mut cursor) = (Vec::new(), String::new());
+    let mut pages = Vec::new();
+    let mut cursor = String::new();
     loop {
         let request = node
             .request(Method::GET, &format!("{path}{cursor}"))
@@ -287,7 +288,8 @@ async fn an_invoice_run_has_each_total_and_each_group_once_within_the_tenants_of
     ] {
         let pages = pages(&node, &format!("/meters/cost?{MAY}&by=model{rest}"), key).await;
         let expected = tenants.iter().flat_map(|tenant| {
-            let (name, ids) = (format!("t{tenant}"), 3 * tenant);
+            let name = format!("t{tenant}");
+            let ids = 3 * tenant;
             let group =
                 |at: u64| json!([name, format!("m{at}"), (ids - at).div_ceil(5).to_string()]);
             [

@@ -214,7 +214,8 @@ async fn a_settlement_that_is_not_billed_is_a_conflict() {
 
 #[tokio::test]
 async fn an_exported_estimate_with_eight_dimensions_loads_as_an_estimate() {
-    let (node, copy) = (Node::start(&[]), Node::start(&[]));
+    let node = Node::start(&[]);
+    let copy = Node::start(&[]);
     let dimensions = Value::from_iter((0..8).map(|at| (format!("d{at}"), at)));
     let wide = json!({"dimensions": dimensions, "release_after_s": 1});
     assert_eq!(reserve(&node, with(reading("r", 900), wide)).await.0, 200);

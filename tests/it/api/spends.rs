@@ -76,7 +76,8 @@ async fn concurrent_spends_fill_a_limit_exactly_and_survive_a_crash() {
     let seats = |_| with(limit(3), json!({"measure": "distinct", "of": "user"}));
     for (limit, admitted) in [of_tenant, of_user, seats].into_iter().zip([25, 20, 18]) {
         let flags = ["--partitions", "3"];
-        let (mut node, refused) = (Node::start(&flags), 60 - admitted);
+        let mut node = Node::start(&flags);
+        let refused = 60 - admitted;
         assert_eq!(
             race(&node, limit).await,
             json!({"new": admitted, "limit-exceeded": refused})

@@ -177,7 +177,9 @@ async fn bad_periods_are_refused_with_their_remedy() {
 
 /// Reads all pages of a query.
 async fn invoice(node: &Node, query: &str) -> (BTreeMap<String, Vec<u64>>, usize) {
-    let (mut all, mut cursor, mut pages) = (BTreeMap::new(), Some(String::new()), 0);
+    let mut all = BTreeMap::new();
+    let mut cursor = Some(String::new());
+    let mut pages = 0;
     while let Some(after) = cursor {
         let page = node.get(&format!("/usage?{query}&cursor={after}")).await;
         assert_eq!(page.json["exact"], json!(true), "{}", page.text);
@@ -272,7 +274,8 @@ async fn without_a_zone_months_follow_from_and_a_local_midnight_in_utc_is_pointe
     let node = Node::start(&[]);
     let day = |day| json!({"id": day, "tenant": "a", "time": format!("2025-03-{day}T12:00:00Z")});
     post(&node, (27..=31).map(day).collect()).await;
-    let (local, utc) = ("2025-03-01T00:00:00+01:00", "2025-02-28T23:00:00Z");
+    let local = "2025-03-01T00:00:00+01:00";
+    let utc = "2025-02-28T23:00:00Z";
     let months = |from| format!("from={from}&to=2025-04-15&step=month");
     assert_eq!(usage(&node, "a", &months(local)).await, [5, 5, 0]);
     assert_eq!(

@@ -93,7 +93,8 @@ fn outage(
     (route, skipped): (&'static str, usize),
     meanwhile: impl Fn(&str) + Send + 'static,
 ) -> Server {
-    let (url, seen) = (node.url().to_owned(), AtomicUsize::new(0));
+    let url = node.url().to_owned();
+    let seen = AtomicUsize::new(0);
     relay_if(node, move |line| {
         let is_route = line.starts_with(route) && !line.contains("dry_run");
         let fails = is_route && seen.fetch_add(1, Ordering::Relaxed) == skipped;
@@ -116,8 +117,8 @@ fn relay_if(node: &Node, passes: impl Fn(&str) -> bool + Send + 'static) -> Serv
              content-type: application/x-ndjson\r\n\r\n{body}",
             body.len()
         );
-        let (mut stream, mut response) =
-            (TcpStream::connect(&address).expect("a node"), String::new());
+        let mut stream = TcpStream::connect(&address).expect("a node");
+        let mut response = String::new();
         stream.write_all(request.as_bytes()).expect("sent");
         stream.read_to_string(&mut response).expect("a response");
         response
@@ -136,7 +137,8 @@ fn interrupt(node: &Node, before: usize, writes: usize) {
 #[test]
 fn nothing_is_written_before_the_guards_and_the_confirmation() {
     let node = fill(Node::start(&[]));
-    let (url, before) = (node.url(), listed(node.url()));
+    let url = node.url();
+    let before = listed(node.url());
     let carry = expire(2, "--carry credits:");
     for (command, why) in [
         (expire(2, ""), "--carry"),
@@ -312,7 +314,8 @@ fn wrong_balances(flags: &[&str]) -> Vec<usize> {
     let tenants =
         (0..200).map(|n| row(&format!("t{n}"), "ann", 1, if n % 3 == 0 { 5 } else { -70 }));
     load(node.url(), tenants);
-    let (url, before) = (node.url().to_owned(), sums(node.url(), 1));
+    let url = node.url().to_owned();
+    let before = sums(node.url(), 1);
     let (sender, wrong) = std::sync::mpsc::channel();
     let watching = relay(&node, move |_| {
         if !output(&url, "status").contains("expired before") {
@@ -344,10 +347,13 @@ fn with_several_partitions_few_balances_are_low_at_a_time() {
 
 #[test]
 fn the_job_of_0_7_and_the_flag_continue_each_other() {
-    let (node, work) = (fill(Node::start(&[DIVIDED])), TempDir::new().unwrap());
+    let node = fill(Node::start(&[DIVIDED]));
+    let work = TempDir::new().unwrap();
     let url = node.url();
     let job = |old, new, stop_at: &str| {
-        let (old, new, work) = (day(old), day(new), work.path().display());
+        let old = day(old);
+        let new = day(new);
+        let work = work.path().display();
         let script = format!(
             r#"export HEADCOUNT_URL={url}; old={old}; new={new}; work={work}
             headcount() {{ case "$*" in *{stop_at}*) exit 0;; esac; env headcount "$@"; }}
@@ -438,8 +444,10 @@ fn a_pair_with_other_ids_is_not_added_to() {
 
 #[test]
 fn a_backup_from_before_during_or_after_a_carry_has_the_balances() {
-    let (node, temporary) = (fill(Node::start(&[DIVIDED])), TempDir::new().unwrap());
-    let (url, dir) = (node.url(), temporary.path());
+    let node = fill(Node::start(&[DIVIDED]));
+    let temporary = TempDir::new().unwrap();
+    let url = node.url();
+    let dir = temporary.path();
     let backup = |name| assert_output(dir, &format!("backup --to {name} --url {url}"), 0, "");
     backup("before");
     interrupt(&node, 2, 2);
@@ -503,7 +511,8 @@ fn a_full_disk_expires_nothing_and_loses_no_balance() {
 fn route(url: &str, before: usize, query: &str) -> u16 {
     let line = format!("POST /expire?before={}{query} HTTP/1.1", day(before));
     let address = url.replace("http://", "");
-    let (mut stream, mut response) = (TcpStream::connect(&address).unwrap(), String::new());
+    let mut stream = TcpStream::connect(&address).unwrap();
+    let mut response = String::new();
     let request = format!("{line}\r\nhost: {address}\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).unwrap();
     stream.read_to_string(&mut response).unwrap();
@@ -594,7 +603,8 @@ fn refunds_zeros_and_uncarried_estimates_are_no_balances() {
 #[test]
 fn a_carry_merges_wallets_only_after_a_colon() {
     let node = with_amounts(&[(-100, "user=ann,team=a"), (30, "user=ann,model=large")]);
-    let (url, before) = (node.url(), listed(node.url()));
+    let url = node.url();
+    let before = listed(node.url());
     failure(url, &expire(2, "--carry credits"), "credits:team,user)");
     failure(url, &expire(2, "--carry credits:user"), "credits:user:)");
     let plan = output(url, &expire(2, "--carry credits --dry-run --json"));

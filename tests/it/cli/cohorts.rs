@@ -52,7 +52,8 @@ async fn each_format_has_the_cohorts_of_the_api() {
 
 #[test]
 fn inexact_cohorts_are_marked_and_fail() {
-    let (from, to) = ("2025-05-01T00:00:00Z", "2025-05-02T00:00:00Z");
+    let from = "2025-05-01T00:00:00Z";
+    let to = "2025-05-02T00:00:00Z";
     let cohorts = [json!({"from": from, "to": to, "active": [2]})];
     let mut answer = json!({"tenant": "a", "tz": "UTC", "cohorts": cohorts, "exact": false});
     let mut answers = vec![(200, answer.clone()); 3];

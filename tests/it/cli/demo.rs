@@ -42,7 +42,8 @@ fn the_demo_has_months_of_labelled_events_and_leaves_nothing_behind() {
         let mut cells = shop.expect("a row").split(',');
         assert!(cells.any(|cell| cell.parse().is_ok_and(|users: u64| users > 100)));
     }
-    let (from, to) = (date(90), date(83));
+    let from = date(90);
+    let to = date(83);
     let ask = format!("curl -fsS '{url}/meters/cost?from={from}&to={to}&by=model,region'");
     let costs = try_run(&ask).expect("an answer").stdout;
     let costs: Value = serde_json::from_str(&costs).expect("JSON");
@@ -78,7 +79,8 @@ fn assert_users_return(url: &str, from: Timestamp) {
 
 #[test]
 fn a_demo_at_the_address_of_a_service_posts_nothing() {
-    let (node, scratch) = (Node::start(&[]), tempfile::tempdir().expect("a directory"));
+    let node = Node::start(&[]);
+    let scratch = tempfile::tempdir().expect("a directory");
     let mut demo = headcount();
     demo.args(["demo", "--listen", node.url().trim_start_matches("http://")]);
     let ran = process::run(demo.env("TMPDIR", scratch.path()), "");

@@ -78,7 +78,8 @@ fn an_expiry_is_shown_and_confirmed_first() {
 
 #[test]
 fn more_amounts_must_stay_than_expire() {
-    let (node, expire) = (Node::start(&[]), format!("{EXPIRE} --yes"));
+    let node = Node::start(&[]);
+    let expire = format!("{EXPIRE} --yes");
     failure(node.url(), &expire, "no readings");
     load(
         node.url(),
@@ -124,11 +125,11 @@ fn a_fault_says_whether_readings_have_expired() {
         answer(status, "", &body.to_string())
     };
     let page = |exact| ok(&json!({"meter": "m", "tz": "UTC", "tenants": [], "exact": exact}));
-    let (preview, raise, force) = ("POST /expire?dry_run", "POST /expire?before", " --force");
-    let (forbidden, older) = (
-        problem("403 X", "forbidden"),
-        problem("503 X", "older-counter"),
-    );
+    let preview = "POST /expire?dry_run";
+    let raise = "POST /expire?before";
+    let force = " --force";
+    let forbidden = problem("403 X", "forbidden");
+    let older = problem("503 X", "older-counter");
     for (faulty, fault, flags, why, raises) in [
         (
             preview,
@@ -236,20 +237,16 @@ fn other_commands_name_the_horizon() {
         "readings a",
         "readings",
     ] {
-        let (read, remedy) = (
-            format!("{read} --meter m --format csv"),
-            format!("--from {JUNE}"),
-        );
+        let read = format!("{read} --meter m --format csv");
+        let remedy = format!("--from {JUNE}");
         assert_eq!(
             failure(url, &format!("{read} --from {END_OF_MAY}"), &remedy),
             ""
         );
         output(url, &format!("{read} {remedy}"));
     }
-    let (spend, remedy) = (
-        "spend a new m=1 --limit meter=m,max=1401",
-        format!("from={JUNE}"),
-    );
+    let spend = "spend a new m=1 --limit meter=m,max=1401";
+    let remedy = format!("from={JUNE}");
     failure(url, spend, &format!("exactly {remedy};"));
     output(url, &format!("{spend},{remedy}"));
     failure(url, "void --readings a OLD-ID", "has expired");

@@ -86,10 +86,8 @@ pub(crate) fn scripted(answers: Vec<(u16, Value)>) -> (String, Receiver<String>)
 }
 
 fn page(tenant: &str, exact: bool, more: bool) -> (u16, Value) {
-    let (tenants, next) = (
-        [json!({"tenant": tenant, "count": 2})],
-        more.then_some(tenant),
-    );
+    let tenants = [json!({"tenant": tenant, "count": 2})];
+    let next = more.then_some(tenant);
     (
         200,
         json!({"tenants": tenants, "exact": exact, "next_cursor": next}),
@@ -256,7 +254,8 @@ fn an_inexact_count_is_retried_and_then_fails_with_the_cause() {
 
 #[test]
 fn an_inexact_page_is_retried_with_pauses_and_never_printed() {
-    let (first, inexact) = (page("a", true, true), page("b", false, false));
+    let first = page("a", true, true);
+    let inexact = page("b", false, false);
     let outage = [inexact, not_ready()].into_iter().cycle();
     let answers = |failures: usize| {
         let outage = outage.clone().take(2 * failures);
@@ -272,7 +271,8 @@ fn an_inexact_page_is_retried_with_pauses_and_never_printed() {
 
 #[test]
 fn pages_are_retried_and_shrink() {
-    let (first, last) = (page("a", true, true), page("b", true, false));
+    let first = page("a", true, true);
+    let last = page("b", true, false);
     let (url, targets) = scripted(vec![problem(503), first, problem(503), last]);
     assert_eq!(output(&url, "export --after T"), "tenant,count\na,2\nb,2\n");
     let next = "cursor=a&limit=1000";

@@ -37,7 +37,8 @@ struct Shell {
 impl Shell {
     /// Starts a new service, and copies the scripts that the page names into an empty directory.
     fn for_page(page: &str) -> Self {
-        let (node, dir) = (Node::start(&[]), tempfile::tempdir().expect("a directory"));
+        let node = Node::start(&[]);
+        let dir = tempfile::tempdir().expect("a directory");
         for (name, script) in SCRIPTS {
             if page.contains(name) {
                 std::fs::write(dir.path().join(name), script).expect("a copy");
@@ -48,7 +49,8 @@ impl Shell {
 
     /// Returns the output of commands that succeed.
     fn run(&self, commands: &str) -> String {
-        let (url, dir) = (self.node.url(), self.dir.path().display());
+        let url = self.node.url();
+        let dir = self.dir.path().display();
         let commands = commands.replace("http://localhost:3000", url);
         let ran = try_run(&format!("cd {dir}; export HEADCOUNT_URL={url}\n{commands}"));
         ran.unwrap_or_else(|told| panic!("{commands}{told}")).stdout
@@ -58,7 +60,8 @@ impl Shell {
 /// Follows a page against a new service, in an empty directory.
 fn follow(page: &str) -> Shell {
     let shell = Shell::for_page(page);
-    let (mut printed, mut compared) = (String::new(), 0);
+    let mut printed = String::new();
+    let mut compared = 0;
     for block in page.split("```").skip(1).step_by(2) {
         match block.split_once('\n').expect("a language") {
             ("sh", commands) => printed = shell.run(commands),
@@ -233,7 +236,8 @@ fn the_retention_job_carries_no_estimate_and_spares_the_unexpired_ones() {
 /// The readings that arrive in a month. Each month, Acme uses 100 tokens, and 3 more arrive
 /// a month late. Hooli uses 10 credits, and each of the two abandons a reservation.
 fn readings_of(month: Date) -> String {
-    let (day, late) = (month + 9.days(), month - 5.days());
+    let day = month + 9.days();
+    let late = month - 5.days();
     let open = json!({"user": "ann", "headcount_reserved": "true"});
     let rows = [
         ("acme", day, json!({"tokens": 110}), json!({"user": "ann"})),
@@ -247,7 +251,8 @@ fn readings_of(month: Date) -> String {
         usize,
         (&str, Date, Value, Value),
     )| {
-        let (id, time) = (format!("{month}/{number}"), format!("{day}T09:00:00Z"));
+        let id = format!("{month}/{number}");
+        let time = format!("{day}T09:00:00Z");
         let reading = json!({
             "tenant": tenant, "id": id, "time": time, "values": values, "dimensions": dimensions,
         });
@@ -272,7 +277,8 @@ fn the_retention_job_runs_for_more_than_a_year_without_a_warning() {
     let (_, job) = RETENTION
         .split_once("```sh\ncat > retain.sh")
         .expect("a job");
-    let (shell, first) = (Shell::for_page(job), date(2024, 2, 1));
+    let shell = Shell::for_page(job);
+    let first = date(2024, 2, 1);
     let (job, _) = job.split_once("```").expect("an end");
     shell.run(&format!("cat > retain.sh{job}"));
     shell.run(
@@ -285,10 +291,8 @@ EOF
           --from 2024-01-01 --to 2024-02-01"#,
     );
     for number in 1..=MONTHS {
-        let (rows, next) = (
-            readings_of(first + (number - 1).months()),
-            first + number.months(),
-        );
+        let rows = readings_of(first + (number - 1).months());
+        let next = first + number.months();
         shell.run(&format!("headcount load --readings <<'EOF'\n{rows}EOF"));
         let told = shell.run(&format!("sh retain.sh {next} 2>&1"));
         assert!(!told.lines().any(is_warning), "{next}: {told}");

@@ -55,7 +55,8 @@ pub struct Server {
 
 fn receive(stream: &TcpStream) -> Request {
     let mut reader = BufReader::new(stream);
-    let (mut first, mut length) = (String::new(), 0);
+    let mut first = String::new();
+    let mut length = 0;
     reader.read_line(&mut first).expect("a request");
     loop {
         let mut line = String::new();

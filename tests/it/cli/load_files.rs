@@ -158,7 +158,8 @@ async fn a_steady_pipe_is_posted_and_a_signal_posts_its_whole_rows() {
     let node = Node::start(&[]);
     for (signal, status) in [(Signal::TERM, 143), (Signal::INT, 130)] {
         let mut loading = piped(node.url());
-        let (mut pipe, mut rows) = (loading.stdin.take().unwrap(), 0);
+        let mut pipe = loading.stdin.take().unwrap();
+        let mut rows = 0;
         writeln!(pipe, "tenant,id").unwrap();
         while node.count(&status.to_string()).await == 0 {
             assert!(rows < 600, "nothing is posted while the pipe is busy");

@@ -39,10 +39,13 @@ fn digests(user: &User) -> [String; 3] {
 #[tokio::test(flavor = "multi_thread")]
 async fn any_export_loads_into_the_same_digests_and_is_voided_with_no_flag() {
     for (seed, format) in (0..).zip(["ndjson", "csv", "json"]) {
-        let (source, copy, mut dice) = (Node::start(&[]), Node::start(&[]), Dice::seeded(seed));
+        let source = Node::start(&[]);
+        let copy = Node::start(&[]);
+        let mut dice = Dice::seeded(seed);
         let readings = Vec::from_iter((0..400).map(|_| random_reading(&mut dice)));
         post(&source, "/readings", json!(readings)).await;
-        let (source, copy) = (User::of(source.url()), User::of(copy.url()));
+        let source = User::of(source.url());
+        let copy = User::of(copy.url());
         let export = source.ok(&format!("readings --format {format}"));
         copy.write("export", &export);
         assert_eq!(copy.types("load export", "").stderr, "", "{format}");

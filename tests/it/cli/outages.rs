@@ -34,11 +34,13 @@ fn commands(dir: &TempDir) -> [String; 4] {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_that_have_begun_outlast_an_outage_and_say_so() {
-    let (node, dir) = (Node::start(&[]), TempDir::new().unwrap());
+    let node = Node::start(&[]);
+    let dir = TempDir::new().unwrap();
     let reading = json!({"tenant": "a", "id": 1, "time": 1_747_213_200, "values": {"m": 1}});
     post(&node, "/readings", reading).await;
     let run = |command: &String| {
-        let (url, began) = (node.url().to_owned(), OnceLock::new());
+        let url = node.url().to_owned();
+        let began = OnceLock::new();
         let relay = server(move |(line, body), earlier| {
             if earlier > 0 && began.get_or_init(Instant::now).elapsed() < OUTAGE {
                 return answer("503 X", "", "");
@@ -63,8 +65,10 @@ async fn commands_that_have_begun_outlast_an_outage_and_say_so() {
 
 #[test]
 fn a_wrong_url_fails_without_the_long_wait() {
-    let (url, dir) = (format!("127.0.0.1:{}", ports::free_port()), TempDir::new());
-    let (dir, url) = (dir.unwrap(), url.as_str());
+    let url = format!("127.0.0.1:{}", ports::free_port());
+    let dir = TempDir::new();
+    let dir = dir.unwrap();
+    let url = url.as_str();
     let backup = format!("backup --to {}/backup", dir.path().display());
     failure(url, &backup, "did not perform");
     thread::scope(|scope| {
@@ -77,12 +81,14 @@ fn a_wrong_url_fails_without_the_long_wait() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_reports_progress_and_continues_after_an_outage() {
     for partitions in ["--partitions=1", "--partitions=2"] {
-        let (node, dir) = (Node::start(&[partitions]), TempDir::new().unwrap());
+        let node = Node::start(&[partitions]);
+        let dir = TempDir::new().unwrap();
         for first in [0, 50_000] {
             node.post(&items("a", first, 50_000)).await;
         }
         let port = node.url().rsplit(':').next().unwrap().parse().unwrap();
-        let (proxy, log) = (TcpProxy::to_port(port), dir.path().join("log"));
+        let proxy = TcpProxy::to_port(port);
+        let log = dir.path().join("log");
         proxy.flow(Forwarding::Pass, Forwarding::Slow);
         let mut command = headcount();
         command.current_dir(&dir).args(["backup", "--to", "backup"]);

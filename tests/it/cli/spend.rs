@@ -111,7 +111,8 @@ fn only_an_admission_clears_an_unknown_outcome() {
         answer(&format!("{status} X"), "", &body.to_string())
     };
     let proxy = |status| answer(status, "", "{}");
-    let (lost, refused) = (String::new, || coordinator(402, "limit-exceeded"));
+    let lost = String::new;
+    let refused = || coordinator(402, "limit-exceeded");
     for (answers, status) in [
         (vec![lost(), coordinator(200, "")], 0),
         (vec![lost(), proxy("429 X"), refused()], 4),

@@ -333,7 +333,8 @@ fn purge_succeeds_only_if_every_counter_began_and_ended() {
             "name": name, "running": running, "keys_left": 600, "problem": problem,
         })
     };
-    let (runs, done) = (state("c2", true, None), state("c2", false, None));
+    let runs = state("c2", true, None);
+    let done = state("c2", false, None);
     let down = state("c2", false, Some("it is down"));
     for (first, last, problem) in [
         (&runs, &done, None),

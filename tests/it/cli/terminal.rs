@@ -19,7 +19,8 @@ fn assert_is_harmless(shown: &str, line: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_command_escapes_bidi_controls_on_a_terminal() {
-    let (node, dir) = (Node::start(&[]), tempfile::tempdir().expect("made"));
+    let node = Node::start(&[]);
+    let dir = tempfile::tempdir().expect("made");
     let item = json!({"id": NAME, "tenant": NAME});
     node.post(&item).await;
     std::fs::write(dir.path().join(format!("{NAME}.json")), item.to_string()).expect("written");

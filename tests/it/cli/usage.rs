@@ -26,7 +26,8 @@ pub(super) fn fill(node: &Node, events: impl IntoIterator<Item = (impl AsRef<str
 }
 
 fn page(tenant: &str, exact: bool, more: bool) -> (u16, Value) {
-    let (from, to) = ("2025-05-01T00:00:00+02:00", "2025-05-09T10:15:00+02:00");
+    let from = "2025-05-01T00:00:00+02:00";
+    let to = "2025-05-09T10:15:00+02:00";
     let buckets = [json!({"from": from, "to": to, "count": 2})];
     let page = json!({
         "measure": "distinct",
@@ -43,7 +44,8 @@ async fn each_format_has_the_counts_of_the_api() {
     let node = Node::start(&["--partitions", "2"]);
     fill(&node, [("a", 1, 1), ("a", 2, 1), ("a", 1, 3), ("b", 1, 2)]);
     let out = |flags: &str| output(node.url(), &format!("usage {MAY} {flags}"));
-    let (full, half) = ("█".repeat(40), "█".repeat(20));
+    let full = "█".repeat(40);
+    let half = "█".repeat(20);
     let period = "from 2025-05-01 to 2025-05-04 (excluded), UTC";
     let days = format!(
         "a: distinct ids by day {period}\n2025-05-01  2  {full}\n2025-05-02  0\n\
@@ -73,7 +75,8 @@ async fn each_format_names_the_window() {
     fill(&node, [("a", 1, 1), ("a", 2, 2), ("b", 1, 1)]);
     let asked = "usage --from 2025-05-02 --to 2025-05-04 --step day --window 2";
     let out = |flags: &str| output(node.url(), &format!("{asked} {flags}"));
-    let (full, half) = ("█".repeat(40), "█".repeat(20));
+    let full = "█".repeat(40);
+    let half = "█".repeat(20);
     let table = format!(
         "a: distinct ids of the last 2 days, by day from 2025-05-02 to 2025-05-04 (excluded), UTC\n\
          2025-05-02  2  {full}\n2025-05-03  1  {half}\nthe period  1\n"
@@ -158,7 +161,8 @@ fn a_bad_parameter_is_sent_once() {
 
 #[test]
 fn later_pages_end_where_the_first_did_and_shrink_only_for_a_while() {
-    let (first, last) = (page("a", true, true), page("b", true, false));
+    let first = page("a", true, true);
+    let last = page("b", true, false);
     let too_large = json!({"type": "urn:headcount:problem:scan-too-large", "detail": "no"});
     let (url, targets) = scripted(vec![(400, too_large), problem(503), first, last]);
     assert_eq!(output(&url, "usage --format ndjson").lines().count(), 2);

@@ -16,7 +16,8 @@ const PERIOD: &str = "from 2025-05-01 to 2025-05-03 (excluded), UTC";
 async fn fill(node: &Node, readings: impl IntoIterator<Item = (&str, u32, &str, String)>) {
     let lines = readings.into_iter().enumerate().map(|(id, (tenant, day, cost, model))| {
         let time = format!("2025-05-{day:02}T12:00:00Z");
-        let (values, dimensions) = (json!({"cost": cost}), json!({"model": model}));
+        let values = json!({"cost": cost});
+        let dimensions = json!({"model": model});
         let reading = json!({
             "tenant": tenant, "id": id, "time": time, "values": values, "dimensions": dimensions,
         });
@@ -42,7 +43,8 @@ async fn each_format_has_the_amounts_of_the_api() {
     )
     .await;
     let out = |flags: &str| output(node.url(), &format!("usage --meter cost {MAY} {flags}"));
-    let (full, half) = ("█".repeat(40), "█".repeat(20));
+    let full = "█".repeat(40);
+    let half = "█".repeat(20);
     let models = format!(
         "a: sum of cost {PERIOD}\ntotal  1,800.5\nno model            600.25  {half}\n\
          model==1+1\\u001b     -0.25\nmodel=large       1,200.5   {full}\n"
@@ -222,7 +224,8 @@ async fn estimates_are_hidden_unless_a_flag_names_their_dimension() {
         "--total",
         "--total --by model --top 1",
     ];
-    let (before, digest) = (forms.map(out), out("a --measure digest"));
+    let before = forms.map(out);
+    let digest = out("a --measure digest");
     let reserved = "a --where headcount_reserved:true --json";
     assert_eq!(parsed(&out(reserved))["total"], "0");
     assert!(out("a --by headcount_reserved").contains("no headcount_reserved"));
@@ -257,7 +260,8 @@ async fn distinct_values_count_once_in_each_format() {
     let node = node_with_models().await;
     let command = format!("usage --meter cost {MAY} --measure distinct --of");
     let out = |flags: &str| output(node.url(), &format!("{command} model {flags}"));
-    let (full, half) = ("█".repeat(40), "█".repeat(20));
+    let full = "█".repeat(40);
+    let half = "█".repeat(20);
     let totals = format!("distinct values of model in cost {PERIOD}\na  2  {full}\nb  1  {half}\n");
     assert_eq!(out("--format table"), totals);
     let days = format!("2025-05-01  2  {full}\n2025-05-02  1  {half}\ndistinct    2\n");
@@ -322,7 +326,8 @@ async fn rankings_and_totals_are_printed_in_each_format() {
     let readings = [("a", "1", "l"), ("a", "2", "s"), ("b", "6", "s")];
     fill(&node, readings.map(|row| (row.0, 1, row.1, row.2.into()))).await;
     let out = |flags: &str| output(node.url(), &format!("usage --meter cost {MAY} {flags}"));
-    let (full, half) = ("█".repeat(40), "█".repeat(20));
+    let full = "█".repeat(40);
+    let half = "█".repeat(20);
     let tenants = format!("sum of cost {PERIOD}\nb  6  {full}\na  3  {half}\n");
     assert_eq!(out("--top 2"), tenants);
     let groups = format!("a: sum of cost {PERIOD}\ntotal  3\nmodel=s  2  {full}\n");

@@ -102,10 +102,8 @@ fn a_key_that_may_not_read_learns_nothing_and_voids_only_unchecked() {
 fn rows_with_times_void_an_id_only_if_they_show_all_its_events() {
     let node = Node::start(&[]);
     let user = User::of(node.url());
-    let (timed, all) = (
-        "--tenant a --time-column at",
-        format!("id,at\n1,{APRIL}\n1,{MAY}\n"),
-    );
+    let timed = "--tenant a --time-column at";
+    let all = format!("id,at\n1,{APRIL}\n1,{MAY}\n");
     user.types(
         &format!("load {timed}"),
         &format!("{all}2,{MAY}\n3,{MAY}\n4,{MAY}\n"),
@@ -205,9 +203,8 @@ fn a_list_voids_a_reading_only_if_it_shows_what_counts_in_every_meter() {
 fn the_flags_of_a_correction_do_not_void_the_original() {
     let node = Node::start(&["--reading-ids", "hash"]);
     let user = User::of(node.url());
-    let (flags, row) = ("--tenant a --value-column n", |n| {
-        format!("id,time,n\nr1,{MAY},{n}\n")
-    });
+    let flags = "--tenant a --value-column n";
+    let row = |n| format!("id,time,n\nr1,{MAY},{n}\n");
     user.types(&format!("load {flags}"), &row(100));
     user.types(&format!("load {flags} --revision 1"), &row(900));
     let void = format!("void --readings {flags}");

@@ -55,8 +55,9 @@ fn old_numbers_are_marked_until_fresh_ones_have_come() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_with_tls_and_a_sub_path_outlasts_a_restart() {
-    let (mut service, certificate, address) =
-        (Service::start(), Certificate::new(), free_address());
+    let mut service = Service::start();
+    let certificate = Certificate::new();
+    let address = free_address();
     let http = format!(
         "upstream headcount {{ server {}; }}\n\
          server {{ listen {address} ssl; ssl_certificate {}; ssl_certificate_key {}; {} }}",

@@ -23,7 +23,8 @@ async fn proxied() -> ([String; 4], impl Sized) {
     let open = Node::start(&[]);
     let users = dir.path().join("users");
     std::fs::write(&users, "ops:{PLAIN}sesame\n").expect("written");
-    let (first, other) = (free_address(), free_address());
+    let first = free_address();
+    let other = free_address();
     let http = include_str!("sub_paths.conf")
         .replace("@DOCUMENTED", &sub_path_location(a.url()))
         .replace("@FIRST", &first.to_string())

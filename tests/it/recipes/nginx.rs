@@ -54,7 +54,8 @@ impl Proxy {
     }
 
     async fn start(node: &Node, recipe: &str, path: &str) -> Self {
-        let (dir, address) = (TempDir::new().expect("made"), free_address());
+        let dir = TempDir::new().expect("made");
+        let address = free_address();
         let http = recipe
             .replace("127.0.0.1:3000", node.url().trim_start_matches("http://"))
             .replace("server {", &format!("server {{ listen {address};"));
@@ -179,7 +180,8 @@ async fn the_largest_body_and_a_long_query_pass() {
 
 #[tokio::test]
 async fn a_spend_that_got_no_answer_goes_to_no_second_coordinator() {
-    let (node, silent) = (Node::start(&[]), TcpListener::bind("127.0.0.1:0"));
+    let node = Node::start(&[]);
+    let silent = TcpListener::bind("127.0.0.1:0");
     let silent = silent.expect("a port");
     let first = silent.local_addr().expect("an address");
     let servers = format!("server {first}; server 127.0.0.1:3000 backup;");
@@ -200,7 +202,8 @@ async fn a_spend_that_got_no_answer_goes_to_no_second_coordinator() {
 
 #[tokio::test]
 async fn only_the_password_opens_a_service_without_keys() {
-    let (node, dir) = (Node::start(&[]), TempDir::new().expect("made"));
+    let node = Node::start(&[]);
+    let dir = TempDir::new().expect("made");
     let users = dir.path().join("users");
     std::fs::write(&users, "ops:{PLAIN}sesame\n").expect("written");
     let directives = block(PAGE, "auth_basic");

@@ -119,7 +119,8 @@ async fn counts(node: &Node, key: &str, ids: u32) {
 
 #[tokio::test]
 async fn lines_count_past_broken_erased_and_forbidden_ones_and_an_outage() {
-    let (mut shipper, address) = (Shipper::new(), free_address().to_string());
+    let mut shipper = Shipper::new();
+    let address = free_address().to_string();
     let data_dir = shipper.path("data");
     let admin = add(&data_dir, "ops", &["--scope=admin"]);
     let rights = ["--scope=write", "--tenant=acme", "--tenant=gone"];
@@ -154,7 +155,8 @@ async fn lines_count_past_broken_erased_and_forbidden_ones_and_an_outage() {
 
 #[tokio::test]
 async fn long_lines_count_through_nginx_and_an_overlong_one_stops_no_other() {
-    let (mut shipper, node) = (Shipper::new(), Node::start(&[]));
+    let mut shipper = Shipper::new();
+    let node = Node::start(&[]);
     let proxy = Proxy::at_the_root(&node).await;
     // A thousand of these exceed the service's limit.
     shipper.append(&lines(0..1_200, 12_000));
@@ -202,7 +204,8 @@ async fn no_error_status_makes_it_give_up_a_batch() {
     for status in dropped.into_iter().chain(kept) {
         cases.spawn(async move {
             let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-            let (mut shipper, line) = (Shipper::new(), line("acme", 1, 0));
+            let mut shipper = Shipper::new();
+            let line = line("acme", 1, 0);
             shipper.append(&line);
             let address = listener.local_addr().expect("an address");
             shipper.start(&format!("http://{address}"));
@@ -218,7 +221,8 @@ async fn no_error_status_makes_it_give_up_a_batch() {
 
 #[tokio::test]
 async fn buffered_lines_survive_a_kill_and_a_corrected_url() {
-    let (mut shipper, node) = (Shipper::new(), Node::start(&[]));
+    let mut shipper = Shipper::new();
+    let node = Node::start(&[]);
     let wrong = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = wrong.local_addr().expect("an address");
     shipper.append(&lines(0..100, 0));
@@ -232,7 +236,8 @@ async fn buffered_lines_survive_a_kill_and_a_corrected_url() {
 
 #[tokio::test]
 async fn a_full_buffer_drops_no_line() {
-    let (mut shipper, node) = (Shipper::new(), Node::start(&[]));
+    let mut shipper = Shipper::new();
+    let node = Node::start(&[]);
     let down = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = down.local_addr().expect("an address");
     // The reserve holds 20 of these lines, as the default one holds 19 of the longest.
@@ -250,7 +255,8 @@ async fn a_full_buffer_drops_no_line() {
 
 #[tokio::test]
 async fn the_unread_end_of_a_rotated_log_counts() {
-    let (mut shipper, node) = (Shipper::new(), Node::start(&[]));
+    let mut shipper = Shipper::new();
+    let node = Node::start(&[]);
     let [log, rotated, older] =
         ["", ".1", ".2"].map(|end| shipper.path(&format!("app.jsonl{end}")));
     shipper.append(&lines(0..10, 0));

@@ -137,7 +137,8 @@ impl Good<'_> {
     async fn goes_on(&mut self, what: &str) -> (Vec<Duration>, u64) {
         let mut resident_max = 0;
         let url = self.node.url();
-        let (mut took, until) = (Vec::new(), Instant::now() + ATTACK);
+        let mut took = Vec::new();
+        let until = Instant::now() + ATTACK;
         while Instant::now() < until {
             let begun = Instant::now();
             let post = self.http.post(format!("{url}/items"));

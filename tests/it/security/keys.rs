@@ -214,7 +214,8 @@ async fn a_key_lists_only_its_tenants() {
         (open.status == 401).ok_or(open.text)
     })
     .await;
-    let (mut listed, mut cursor) = (Vec::new(), String::new());
+    let mut listed = Vec::new();
+    let mut cursor = String::new();
     loop {
         let path = format!("/tenants?limit=2{cursor}");
         let page = ask(&node, Method::GET, &path, &key).await;

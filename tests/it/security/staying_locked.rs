@@ -83,7 +83,8 @@ async fn a_restored_service_starts_only_with_keys_or_on_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stored_backup_of_a_service_with_keys_stays_locked() {
     let dir = TempDir::new().expect("made");
-    let (dir, root) = (dir.path(), env!("CARGO_MANIFEST_DIR"));
+    let dir = dir.path();
+    let root = env!("CARGO_MANIFEST_DIR");
     let backup = Path::new(root).join("tests/fixtures/with-keys/whole.backup");
     fs::copy(backup, dir.join("b")).expect("copied");
     assert_output(dir, "restore --from b --data-dir data", 0, "had API keys");
@@ -150,7 +151,8 @@ async fn a_service_remembers_that_its_keys_are_elsewhere() {
 #[test]
 fn key_commands_refuse_a_directory_where_no_service_reads_keys() {
     let dir = TempDir::new().expect("made");
-    let (dir, key_add) = (dir.path(), "key add ops --scope admin");
+    let dir = dir.path();
+    let key_add = "key add ops --scope admin";
     drop(Node::start_in(
         &dir.join("srv/data"),
         &["--partitions", "2"],

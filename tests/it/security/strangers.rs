@@ -123,10 +123,8 @@ fn a_revoked_key_keeps_no_connection() {
     let (stream, posted) = node.send_raw(request.as_bytes(), "}");
     assert!(posted.starts_with("HTTP/1.1 200"), "{posted}");
     let probe_closes = || {
-        let (probe, mut response) = (
-            b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n",
-            Vec::new(),
-        );
+        let probe = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
+        let mut response = Vec::new();
         (&stream).write_all(probe).expect("sent");
         BufReader::new(&stream)
             .read_until(b'}', &mut response)
@@ -169,7 +167,8 @@ async fn a_body_that_arrives_after_its_key_was_revoked_does_not_count() {
 #[test]
 fn a_request_that_is_cut_is_audited() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (data_dir, audit) = (dir.path().join("data"), dir.path().join("audit"));
+    let data_dir = dir.path().join("data");
+    let audit = dir.path().join("audit");
     let key = add(&data_dir, "ops", &["--scope=admin"]);
     let audit_file = format!("--audit-file={}", audit.display());
     let mut node = Node::start_in(&data_dir, &[&audit_file, "--drain-timeout-ms=100"]);
@@ -196,7 +195,8 @@ fn a_silent_connection_is_closed_long_before_an_idle_one() {
 #[test]
 fn connections_keep_no_memory_for_huge_heads() {
     let node = Node::start_with_many_cores(&["--idle-timeout-ms=600000"]);
-    let (before, long) = (node.resident_bytes(), "x".repeat(380_000));
+    let before = node.resident_bytes();
+    let long = "x".repeat(380_000);
     let head = format!("GET /healthz HTTP/1.1\r\nHost: localhost\r\nX-Long: {long}\r\n\r\n");
     let stay = |_| {
         let mut stream = send(node.url(), &head);
@@ -225,7 +225,8 @@ async fn large_bodies_that_never_end_stop_no_other_address() {
         .local_address(GOOD)
         .build()
         .expect("a client");
-    let (mut held, body) = (Vec::new(), items("asd", 0, 5_000));
+    let mut held = Vec::new();
+    let body = items("asd", 0, 5_000);
     for _ in 0..50 {
         held.push(send(node.url(), &most));
         let posted = ApiResponse::of(good.post(format!("{}/items", node.url())).json(&body)).await;

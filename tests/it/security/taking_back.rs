@@ -60,7 +60,8 @@ fn assert_audited(file: &Path, who: &str) {
 #[tokio::test]
 async fn the_scope_delete_is_audited_and_limited_to_its_tenants() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (data_dir, audit) = (dir.path().join("data"), dir.path().join("audit"));
+    let data_dir = dir.path().join("data");
+    let audit = dir.path().join("audit");
     let key = |name: &str, args: &[&str]| format!("Bearer {}", add(&data_dir, name, args));
     let all = key("all", &["--scope=delete"]);
     let eu = key("eu", &["--scope=delete", "--prefix=eu-"]);
@@ -186,7 +187,8 @@ async fn cross_origin_pages_cannot_delete() {
     }
     let dir = tempfile::tempdir().expect("a directory");
     let key = add(dir.path(), "ops", &["--scope=admin"]);
-    let (cookie, bearer) = (format!("headcount-key={key}"), format!("Bearer {key}"));
+    let cookie = format!("headcount-key={key}");
+    let bearer = format!("Bearer {key}");
     let allowed = "https://app.example";
     let node = Node::start_in(dir.path(), &["--cors-origins", allowed]);
     for (origin, key, status) in [

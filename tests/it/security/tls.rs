@@ -27,7 +27,8 @@ async fn status(client: &Client, url: &str) -> Result<u16, String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_with_the_wrong_scheme_is_told_the_right_one() {
     let certificate = Certificate::new();
-    let (encrypted, plain) = (start(&certificate), Node::start(&[]));
+    let encrypted = start(&certificate);
+    let plain = Node::start(&[]);
     for (node, right, wrong) in [(encrypted, "https", "http"), (plain, "http", "https")] {
         let url = node.url().replace(right, wrong);
         let ran = crate::node::run(&["status", "--url", &url]);
@@ -86,7 +87,8 @@ async fn a_certificate_outside_its_validity_period_is_not_reloaded() {
     let log = start(&certificate).log();
     assert!(log.contains("not valid at this time"), "{log}");
     certificate.renew_for(2000..2001);
-    let (expired, mut command) = (start(&certificate), headcount());
+    let expired = start(&certificate);
+    let mut command = headcount();
     command.env("SSL_CERT_FILE", certificate.path());
     let told = process::run(command.args(["status", "--url", expired.url()]), "").stderr;
     assert!(told.contains("renew the server's certificate"), "{told}");
@@ -97,10 +99,12 @@ async fn a_certificate_outside_its_validity_period_is_not_reloaded() {
 #[tokio::test(flavor = "multi_thread")]
 async fn certificate_expiry_is_reported_until_renewal() {
     const METRIC: &str = "headcount_tls_certificate_expiry_timestamp_seconds";
-    let (mut certificate, probes) = (Certificate::new(), free_address().to_string());
+    let mut certificate = Certificate::new();
+    let probes = free_address().to_string();
     let soon = now_ms() / 1_000 + 13 * 86_400 + 3_600;
     certificate.renew_until(soon);
-    let (flags, chain) = (certificate.flags(), certificate.path());
+    let flags = certificate.flags();
+    let chain = certificate.path();
     let flags = flags.each_ref().map(String::as_str);
     let node = Node::start(&[&flags[..], &["--probe-listen", &probes]].concat());
     let plain = client_builder().build().expect("a client");
@@ -131,10 +135,8 @@ async fn certificate_expiry_is_reported_until_renewal() {
     assert_eq!(node.log().matches("certificate expires soon").count(), 1);
 
     // Its issuer stops clients as surely. Another authority in the file does not.
-    let (issuer, stranger) = (
-        authority("issuer", soon),
-        authority("stranger", 1_000_000_000),
-    );
+    let issuer = authority("issuer", soon);
+    let stranger = authority("stranger", 1_000_000_000);
     certificate.renew_by(&issuer, &stranger.pem());
     ends_at(soon).await;
     certificate.renew_by(&authority("issuer", 1_000_000_000), "");
@@ -148,8 +150,10 @@ async fn certificate_expiry_is_reported_until_renewal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expired_cross_signature_is_not_an_expired_certificate() {
-    let (now_s, former_root) = (now_ms() / 1_000, authority("former root", 1_000_000_000));
-    let (soon_s, late_s) = (now_s + 86_400, now_s + 90 * 86_400);
+    let now_s = now_ms() / 1_000;
+    let former_root = authority("former root", 1_000_000_000);
+    let soon_s = now_s + 86_400;
+    let late_s = now_s + 90 * 86_400;
     for (cross_signed_until_s, expected_s) in [(soon_s, soon_s), (now_s - 86_400, late_s)] {
         let root = authority_below(&former_root, "root", cross_signed_until_s);
         let mut certificate = Certificate::new();
@@ -172,7 +176,8 @@ async fn an_expired_cross_signature_is_not_an_expired_certificate() {
 
 #[test]
 fn a_certificate_that_cannot_be_used_is_refused_at_the_start() {
-    let (certificate, other) = (Certificate::new(), Certificate::new());
+    let certificate = Certificate::new();
+    let other = Certificate::new();
     let [_, file, _, key] = certificate.flags();
     let refused = |flags: &[&str]| {
         let mut args = vec!["serve", "--listen", "127.0.0.1:0", "--log-format", "text"];
@@ -287,7 +292,8 @@ fn what_openssl_makes_is_used_or_refused_with_its_cause() {
 /// The backup timer has the service's environment, and no `--url`.
 #[test]
 fn a_command_in_the_environment_of_a_service_with_tls_uses_https() {
-    let (certificate, dir) = (Certificate::new(), tempfile::tempdir().expect("made"));
+    let certificate = Certificate::new();
+    let dir = tempfile::tempdir().expect("made");
     let node = start(&certificate);
     let mut backup = headcount();
     backup

@@ -18,7 +18,8 @@ async fn a_backup_under_load_is_restored_with_every_acknowledged_item() {
     let node = Node::start(&[]);
     let dir = tempfile::tempdir().expect("a directory");
     let path = |name: &str| dir.path().join(name).display().to_string();
-    let (to, restored) = (path("backup"), path("restored"));
+    let to = path("backup");
+    let restored = path("restored");
     for round in 0..3 {
         assert_eq!(
             node.post(&items("asd", round * 1_000, 1_000)).await.status,
@@ -217,7 +218,8 @@ async fn backed_up(dir: &Path, name: &str) -> Node {
 async fn parts_that_do_not_fit_are_refused_by_name() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
-    let (_ours, other) = (backed_up(dir, "a").await, backed_up(dir, "b").await);
+    let _ours = backed_up(dir, "a").await;
+    let other = backed_up(dir, "b").await;
     assert_output(
         dir,
         &format!("backup --url {} --to a", other.url()),
@@ -332,7 +334,8 @@ async fn a_backup_that_fails_or_is_interrupted_can_be_restored_and_continued() {
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_backups_and_keys_of_66e5c767_are_used() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (dir, root) = (dir.path(), env!("CARGO_MANIFEST_DIR"));
+    let dir = dir.path();
+    let root = env!("CARGO_MANIFEST_DIR");
     shell(
         dir,
         &format!("cp -r '{root}'/tests/fixtures/66e5c767/* .; chmod -R go= ."),
@@ -378,7 +381,8 @@ async fn directories_backups_and_keys_of_66e5c767_are_used() {
 async fn is_upgraded(dir: &Path) {
     let node = Node::start_in(&dir.join("folder"), &["--partitions", "2"]);
     assert_eq!(node.get("/items/asd/count").await.status, 401);
-    let (url, key) = (node.url(), fs::read_to_string(dir.join("key.txt")));
+    let url = node.url();
+    let key = fs::read_to_string(dir.join("key.txt"));
     let mut count = headcount();
     count.env("HEADCOUNT_KEY", key.expect("a key").trim());
     assert_eq!(
@@ -403,7 +407,8 @@ async fn is_upgraded(dir: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unready_or_wrong_node_does_not_get_a_good_backup_blamed() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (dir, node) = (dir.path(), Node::start(&["--partitions", "2"]));
+    let dir = dir.path();
+    let node = Node::start(&["--partitions", "2"]);
     node.post(&items("asd", 0, 7)).await;
     let good = format!("backup --to good --url {}", node.url());
     assert_output(dir, &good, 0, "7 items");

@@ -129,7 +129,8 @@ async fn the_small_files_of_a_partition_are_repaired_too() {
 
 /// Checks a report of `salvage` against the lists of `data_dir`. Returns the readings lost.
 async fn check_report(report: &str, data_dir: &Path) -> u64 {
-    let (node, mut left) = (Node::start_in(data_dir, &[]), 0);
+    let node = Node::start_in(data_dir, &[]);
+    let mut left = 0;
     for tenant in ["a", "b"] {
         let kept = listed(&node, tenant, "limit=1000").await.len() as u64;
         let line = format!("The tenant {tenant:?} has lost");
@@ -155,7 +156,8 @@ async fn salvage_reports_the_readings_that_are_left_and_the_tenants_that_lost_an
         backed_up(dir.path(), &["--partitions", "1"]).await,
     );
     assert_output(dir, "restore --from backup --data-dir data", 0, "");
-    let (run, mut losses) = (file_named(&dir.join("data"), "run-"), Vec::new());
+    let run = file_named(&dir.join("data"), "run-");
+    let mut losses = Vec::new();
     for percent in [20, 40, 50, 60, 85] {
         let intact = flip(&run, length(&run) * percent / 100);
         let report = assert_output(

@@ -40,7 +40,8 @@ async fn usage(node: &Node, measure: &str) -> [u64; 3] {
 
 /// A copy of the fixture with events.
 fn fixture() -> TempDir {
-    let (dir, root) = (TempDir::new().expect("made"), env!("CARGO_MANIFEST_DIR"));
+    let dir = TempDir::new().expect("made");
+    let root = env!("CARGO_MANIFEST_DIR");
     let script = format!("cp -r '{root}'/tests/fixtures/events/* .; chmod -R go= .");
     shell(dir.path(), &script);
     dir

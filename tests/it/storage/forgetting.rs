@@ -93,7 +93,8 @@ async fn purged_texts_are_in_no_file_and_no_later_backup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_route_purges_the_journal() {
-    let (node, path) = (Node::start(&["--partitions", "1"]), "/purge?readings=true");
+    let node = Node::start(&["--partitions", "1"]);
+    let path = "/purge?readings=true";
     post_people(&node).await;
     forget(&node).await;
     assert_eq!(texts_in(node.data_dir(), &TEXTS), TEXTS);

@@ -345,7 +345,8 @@ async fn a_backup_or_a_restore_to_a_full_disk_changes_nothing() {
         let Some(disk) = SmallDisk::mount(8) else {
             return;
         };
-        let (node, dir) = (Node::start(&["--partitions", partitions]), disk.path());
+        let node = Node::start(&["--partitions", partitions]);
+        let dir = disk.path();
         let backup = format!("backup --url {} --to backup", node.url());
         assert_eq!(node.post(&items("asd", 0, 1_000)).await.status, 200);
         assert_output(dir, &backup, 0, "Backed up");

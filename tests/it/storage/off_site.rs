@@ -140,7 +140,8 @@ async fn the_path_to_production_ends_with_a_restore_of_data_keys_and_books() {
     follow(root, &keys);
     let (node, exports) = start_as_documented(root);
     let checks = only_block("## Health checks");
-    let (may, june) = (post("a", 0, "05-14", 800), post("b", 0, "06-03", 70));
+    let may = post("a", 0, "05-14", 800);
+    let june = post("b", 0, "06-03", 70);
     let before_upgrade = only_block("## Before an upgrade");
     follow(
         root,
@@ -148,7 +149,8 @@ async fn the_path_to_production_ends_with_a_restore_of_data_keys_and_books() {
     );
 
     // The drill reads the copy, which lacks this reading.
-    let (later, drill) = (post("c", 0, "06-04", 5), only_block("## A restore drill"));
+    let later = post("c", 0, "06-04", 5);
+    let drill = only_block("## A restore drill");
     follow(root, &format!("{exports}{later}"));
     let stop = "trap 'kill $! 2>/dev/null || :' EXIT\n";
     let drilled = follow(root, &format!("{exports}{stop}{drill}test ! -e $drill"));
@@ -185,7 +187,8 @@ async fn last_backup_ms(node: &Node) -> Option<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_complete_backup_is_the_last_one_and_a_restart_keeps_its_time() {
-    let (dir, flags) = (tempfile::tempdir().expect("made"), ["--partitions", "2"]);
+    let dir = tempfile::tempdir().expect("made");
+    let flags = ["--partitions", "2"];
     let mut node = Node::start(&flags);
     node.post(&items("asd", 0, 100)).await;
     let back_up = |node: &Node, rest: &str, code| {
@@ -239,8 +242,10 @@ async fn a_directory_that_succeeds_another_keeps_the_time_of_the_last_backup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_url_is_refused_wherever_a_path_is_meant() {
-    let (dir, node) = (tempfile::tempdir().expect("made"), Node::start(&[]));
-    let (dir, back_up) = (dir.path(), format!("backup --url {} --to", node.url()));
+    let dir = tempfile::tempdir().expect("made");
+    let node = Node::start(&[]);
+    let dir = dir.path();
+    let back_up = format!("backup --url {} --to", node.url());
     for command in [
         &back_up,
         "restore --data-dir new --from",

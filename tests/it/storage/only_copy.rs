@@ -19,8 +19,10 @@ enum Slip {
 }
 
 async fn keeps_the_only_copy(change: &Change, slip: Slip, partitions: &str) {
-    let (dir, flags) = (tempfile::tempdir(), ["--partitions", partitions]);
-    let (dir, http) = (dir.expect("made"), client_builder().build().expect("built"));
+    let dir = tempfile::tempdir();
+    let flags = ["--partitions", partitions];
+    let dir = dir.expect("made");
+    let http = client_builder().build().expect("built");
     let start = |name: &str| Node::start_in(&dir.path().join(name), &flags);
     let back_up = |node: &Node, to: &str, code, text| {
         let command = format!("backup --url {} --to {to}", node.url());

@@ -165,10 +165,8 @@ async fn each_partition_is_backed_up_and_restored() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = |name: &str| dir.path().join(name).display().to_string();
     for partition in 0..3 {
-        let (name, to) = (
-            format!("local-p{partition}"),
-            path(&format!("b{partition}")),
-        );
+        let name = format!("local-p{partition}");
+        let to = path(&format!("b{partition}"));
         let made = run(&[
             "backup",
             "--url",

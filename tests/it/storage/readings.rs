@@ -12,7 +12,8 @@ use crate::node::{Node, items};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn meters_survive_every_tool_and_are_erased_with_their_tenant() {
-    let (dir, auto) = (TempDir::new().expect("made"), ["--partitions", "auto"]);
+    let dir = TempDir::new().expect("made");
+    let auto = ["--partitions", "auto"];
     let start = |name: &str| Node::start_in(&dir.path().join(name), &auto);
     let mut node = Node::start_in(&dir.path().join("data"), &["--partitions", "2"]);
     let run = |node: &Node, line: &str| {

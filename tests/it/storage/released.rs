@@ -145,7 +145,9 @@ fn close(service: &Upgraded, flags: &str) -> Vec<String> {
     let billing = rows.filter(|row| row["value"].is_string() && row["value"] != "0");
     let mut rows = Vec::from_iter(billing.map(|row| {
         let day = &row["from"].as_str().expect("a time")[5..10];
-        let (tenant, meter, model) = (&row["tenant"], &row["meter"], &row["dimensions"]["model"]);
+        let tenant = &row["tenant"];
+        let meter = &row["meter"];
+        let model = &row["dimensions"]["model"];
         let parts = [tenant, meter, model, &row["value"]].map(Value::as_str);
         Vec::from_iter([day].into_iter().chain(parts.into_iter().flatten())).join(" ")
     }));

@@ -63,7 +63,8 @@ async fn a_killed_service_is_split_and_merged_with_every_item_once() {
 
 #[tokio::test]
 async fn a_locked_service_stays_locked() {
-    let (dir, mut node) = (tempfile::tempdir().expect("a directory"), Node::start(&[]));
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut node = Node::start(&[]);
     node.terminate();
     run(&[
         "key",

@@ -14,7 +14,8 @@ use headcount_store::origin;
 
 /// A copy of the fixture with voids and marks.
 fn fixture() -> TempDir {
-    let (dir, root) = (TempDir::new().expect("made"), env!("CARGO_MANIFEST_DIR"));
+    let dir = TempDir::new().expect("made");
+    let root = env!("CARGO_MANIFEST_DIR");
     let script = format!("cp -r '{root}'/tests/fixtures/voids/* .; chmod -R go= .");
     shell(dir.path(), &script);
     dir

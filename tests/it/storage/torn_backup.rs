@@ -123,10 +123,8 @@ async fn a_backup_that_is_killed_before_its_partitions_fit_is_restored_only_on_r
     backup.resume();
     wait::until_blocking("a repeat", || torn.exists().ok_or(()));
     backup.kill();
-    let (restore, refusal) = (
-        "restore --from all --data-dir torn",
-        "was reopened while it ran",
-    );
+    let restore = "restore --from all --data-dir torn";
+    let refusal = "was reopened while it ran";
     assert_output(dir, restore, 1, refusal);
     assert_output(dir, &format!("{restore} --accept-torn"), 0, "Restored");
     assert_output(dir, &format!("backup --to all --url {}", node.url()), 0, "");

@@ -100,7 +100,8 @@ impl Upgraded {
     /// Opens the data directory `folder`, or restores a backup.
     pub(super) fn from(release: &str, source: &str) -> Self {
         println!("{release}/{source}");
-        let (dir, root) = (TempDir::new().expect("made"), env!("CARGO_MANIFEST_DIR"));
+        let dir = TempDir::new().expect("made");
+        let root = env!("CARGO_MANIFEST_DIR");
         let copy = format!("cp -r '{root}'/tests/fixtures/{release}/* .");
         shell(dir.path(), &format!("{copy}; chmod -R go= .; rm -f */KEYS"));
         let node = match source {
@@ -304,7 +305,8 @@ async fn continues_the_backup(release: &str, contents: Contents) {
     assert_has(&back_up(), left).await;
     service.run("erase gone --yes --reopen");
     service.node.post(&items("gone", 0, 7)).await;
-    let (node, erased) = (back_up(), &["left"]);
+    let node = back_up();
+    let erased = &["left"];
     assert_has(&node, Contents { erased, ..left }).await;
     assert_eq!(node.count("gone").await, 7);
 }
@@ -316,10 +318,8 @@ async fn the_backup_directory_of_a7b70edb_is_continued_after_a_purge() {
     for command in ["erase asd --yes", "purge", "backup --to backup"] {
         service.run(command);
     }
-    let (node, erased) = (
-        restored(service.dir.path(), "backup"),
-        &["asd", "gone", "left"],
-    );
+    let node = restored(service.dir.path(), "backup");
+    let erased = &["asd", "gone", "left"];
     assert_has(&node, Contents { erased, ..EMPTY }).await;
 }
 
@@ -349,7 +349,8 @@ async fn old_readings_have_no_ids_until_they_are_posted_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_records_that_span_blocks_are_converted_and_salvaged() {
-    let (dir, root) = (TempDir::new().expect("made"), env!("CARGO_MANIFEST_DIR"));
+    let dir = TempDir::new().expect("made");
+    let root = env!("CARGO_MANIFEST_DIR");
     let backup = format!("{root}/tests/fixtures/a7edb554/whole.backup");
     assert_output(
         dir.path(),
@@ -393,7 +394,8 @@ async fn old_chunks_give_the_same_answers_in_place_salvaged_and_rewritten() {
 
 async fn assert_chunks_are_kept(release: &str) {
     let mut service = Upgraded::from(release, "whole.backup");
-    let (listed, old_runs) = (assert_busy(&service.node).await, service.runs());
+    let listed = assert_busy(&service.node).await;
+    let old_runs = service.runs();
     let dir = service.dir.path();
     assert_output(
         dir,
@@ -581,7 +583,8 @@ async fn the_backup_directory_of_0_7_is_continued() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_tokens_and_spends_of_0_7_stay_valid() {
-    let (dir, root) = (TempDir::new().expect("made"), env!("CARGO_MANIFEST_DIR"));
+    let dir = TempDir::new().expect("made");
+    let root = env!("CARGO_MANIFEST_DIR");
     let copy = format!("cp -r '{root}'/tests/fixtures/4553564f/* .; chmod -R go= .");
     shell(dir.path(), &copy);
     let node = Node::start_in(&dir.path().join("folder"), &AUTO);

@@ -88,7 +88,8 @@ async fn verify_lists_every_damaged_place() {
     let run_file = run_file.expect("a clean stop leaves a run").path();
     let mut bytes = fs::read(&run_file).expect("read");
     // The first block follows a header of the same size, and the filter precedes the footer.
-    let (block_at, filter_end) = (4096, bytes.len() - 56);
+    let block_at = 4096;
+    let filter_end = bytes.len() - 56;
     bytes[block_at + 20] ^= 1;
     bytes[filter_end - 1] ^= 1;
     fs::write(&run_file, bytes).expect("written");
@@ -115,10 +116,8 @@ async fn salvage_keeps_what_can_be_read() {
         bytes[4096 + 20] ^= 1;
         fs::write(file.path(), bytes).expect("written");
     }
-    let (from, to) = (
-        data_dir.display().to_string(),
-        parent.path().join("salvaged"),
-    );
+    let from = data_dir.display().to_string();
+    let to = parent.path().join("salvaged");
     let to = to.display().to_string();
     let salvage = || run(&["salvage", "--data-dir", &from, "--to", &to]);
     let manifest = data_dir.join("MANIFEST");

@@ -130,7 +130,8 @@ fn draw(chart: &Chart, results: &Results, text: &mut String) -> Drawn {
 
 fn draw_legend(area: &Area<'_>, chart: &Chart) -> Drawn {
     let row = |number: i32| Y_RANGE.1 + number * (ROW_HEIGHT + 6);
-    let (left, text_left) = (X_RANGE.0, X_RANGE.0 + 36);
+    let left = X_RANGE.0;
+    let text_left = X_RANGE.0 + 36;
     for (number, ((name, _), colour)) in (0..).zip(chart.contenders.iter().zip(&COLOURS)) {
         let line = [(left, row(number)), (left + 26, row(number))];
         area.draw(&PathElement::new(line, colour.stroke_width(3)))?;
@@ -204,7 +205,8 @@ mod tests {
 
     /// The plan's chart, with these seconds of Headcount's and PostgreSQL's closings.
     fn with_closings(seconds: &[[f64; 2]]) -> String {
-        let (chart, mut results) = (Plan::read().expect("a plan").chart, Results::default());
+        let chart = Plan::read().expect("a plan").chart;
+        let mut results = Results::default();
         for ((work, readings), seconds) in chart.works.iter().zip([1e5, 1e6, 1e7]).zip(seconds) {
             for ((_, key), seconds) in chart.contenders.iter().zip(seconds) {
                 let result = json!({"readings": readings, "closing_seconds": seconds});

@@ -171,7 +171,8 @@ impl Tools {
 
     /// Runs a shell script of the checkout that starts its own server.
     fn script(&self, path: &str, run: Run<'_>, dir: &Path) -> Result<Value, String> {
-        let (script, load) = (self.workspace.root.join(path), run.work.load());
+        let script = self.workspace.root.join(path);
+        let load = run.work.load();
         let mut command = process::command("bash");
         command
             .arg(&script)
@@ -204,7 +205,8 @@ impl Tools {
 
     /// Posts `ids` new ids, and then single items.
     fn fill_server(&self, run: Run<'_>, ids: u64, server: &Server) -> Result<Value, String> {
-        let (id, load) = (server.process.id(), run.work.load());
+        let id = server.process.id();
+        let load = run.work.load();
         let mut measured = self.result(self.filler(&server.target, load, ids))?;
         wait_until_idle(&[id])?;
         measured["cpu_ns"] = (cpu_seconds(&[id]) * 1e9 / ids as f64).into();
@@ -219,7 +221,8 @@ impl Tools {
     fn fill_cluster(&self, run: Run<'_>, size: Size, dir: &Path) -> Result<Value, String> {
         let ids = run.work.ids.ok_or("the work has no ids")?;
         let (mut cluster, url) = self.cluster(size, dir)?;
-        let (target, load) = (Target::Http(url), run.work.load());
+        let target = Target::Http(url);
+        let load = run.work.load();
         let roles = cluster.processes();
         let cpu = || roles.each_ref().map(|(_, ids)| cpu_seconds(ids));
         let mut filler = self.filler(&target, load, ids);

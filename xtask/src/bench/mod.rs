@@ -154,7 +154,8 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     let outcome = benchmark.measure(&runs);
     let cleared = remove(&tools.scratch);
     benchmark.save()?;
-    let (results, failures) = (benchmark.results, benchmark.failures);
+    let results = benchmark.results;
+    let failures = benchmark.failures;
     write_report(&plan, &results, &report)?;
     outcome.and(cleared)?;
     if !failures.is_empty() {
@@ -200,7 +201,8 @@ fn resumed(workspace: &Workspace, path: &Path) -> Result<Results, String> {
             .filter(move |word| !others.contains(word))
     }
     let results = Results::read(path).map_err(|why| format!("{why}; omit --resume"))?;
-    let (commit, command) = (workspace.commit(), command_line());
+    let commit = workspace.commit();
+    let command = command_line();
     if results.commit != commit || !measuring(&results.command).eq(measuring(&command)) {
         return Err(format!(
             "the last run was `{}` of commit `{}`; repeat that with --resume, or omit --resume",
@@ -262,7 +264,8 @@ impl Benchmark<'_> {
         for &(round, run) in order {
             // Writes back the data of the previous work, so that this one does not wait for it.
             let _ = output(&mut Command::new("sync"));
-            let (key, started) = (run.key(), Instant::now());
+            let key = run.key();
+            let started = Instant::now();
             let measured = self.tools.measure(run, shared, &self.results);
             check(&self.tools.stop)?;
             match measured {

@@ -320,7 +320,8 @@ pub fn in_rounds<'a>(runs: &[Run<'a>], asked: Option<u32>) -> Vec<(u32, Run<'a>)
 /// work before it if that leaves a store to open.
 pub fn remaining<'a>(order: &[(u32, Run<'a>)], results: &Results) -> Vec<(u32, Run<'a>)> {
     let rounds = order.chunk_by(|a, b| a.0 == b.0 && a.1.work.name == b.1.work.name);
-    let (mut left, mut is_next_left) = (Vec::new(), false);
+    let mut left = Vec::new();
+    let mut is_next_left = false;
     for runs in rounds.rev() {
         is_next_left = runs.iter().any(|(round, run)| {
             !results.has(&run.key(), *round) || (is_next_left && run.work.leaves_a_store())

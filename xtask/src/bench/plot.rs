@@ -44,7 +44,8 @@ fn draw(
         let font = ("sans-serif", size, style).into_font();
         TextStyle::from(font).pos(Pos::new(HPos::Left, VPos::Center))
     };
-    let (title, label) = (font(17, FontStyle::Bold), font(16, FontStyle::Normal));
+    let title = font(17, FontStyle::Bold);
+    let label = font(16, FontStyle::Normal);
     let (panels, footer) = page.split_vertically(height);
     footer.draw_text(FOOTNOTE, &label, (MARGIN, ROW_HEIGHT / 3))?;
     let panels = panels.split_evenly((rows, PANELS_PER_ROW));
@@ -62,7 +63,8 @@ fn draw(
             .map(|bar| bar.1)
             .fold(f64::MIN_POSITIVE, f64::max);
         for (row, (name, median, figure)) in (0..).zip(bars) {
-            let (left, middle) = (MARGIN + NAMES_WIDTH, (row + 2) * ROW_HEIGHT + 2);
+            let left = MARGIN + NAMES_WIDTH;
+            let middle = (row + 2) * ROW_HEIGHT + 2;
             let right = left + (median / most * BAR.0).round() as i32;
             let corners = [(left, middle - BAR.1 / 2), (right, middle + BAR.1 / 2)];
             let colour = if row == 0 { OURS } else { OTHERS };

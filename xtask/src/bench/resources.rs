@@ -32,7 +32,8 @@ struct Stat {
 impl Stat {
     fn parse(line: &str) -> Option<Self> {
         // The name between them may have spaces and parentheses.
-        let (id, rest) = (line.split_once(' ')?.0, line.rsplit_once(") ")?.1);
+        let id = line.split_once(' ')?.0;
+        let rest = line.rsplit_once(") ")?.1;
         let fields: Vec<&str> = rest.split(' ').collect();
         let ticks = |at: usize| fields.get(at)?.parse::<u64>().ok();
         Some(Self {

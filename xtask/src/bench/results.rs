@@ -73,7 +73,9 @@ pub struct Summary {
 impl Summary {
     /// The median, with the range if its ends read differently.
     pub fn written(self, median: impl Fn(f64) -> String, end: impl Fn(f64) -> String) -> String {
-        let (median, min, max) = (median(self.median), end(self.min), end(self.max));
+        let median = median(self.median);
+        let min = end(self.min);
+        let max = end(self.max);
         if min == max {
             median
         } else {
@@ -182,7 +184,8 @@ pub fn list_facts<'a>(facts: impl Iterator<Item = &'a (String, String)>) -> Stri
 pub fn summary(series: &Series) -> Option<Summary> {
     let mut values: Vec<f64> = series.values().copied().collect();
     values.sort_by(f64::total_cmp);
-    let (last, middle) = (values.len().checked_sub(1)?, values.len() / 2);
+    let last = values.len().checked_sub(1)?;
+    let middle = values.len() / 2;
     Some(Summary {
         median: f64::midpoint(values[last / 2], values[middle]),
         min: values[0],

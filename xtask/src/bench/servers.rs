@@ -118,7 +118,8 @@ impl Server {
     }
 
     fn start_peer(tools: &Tools, name: &str, dir: &Path, more: &[&str]) -> Result<Self, String> {
-        let (data, port) = (dir.join("data"), ports::free_port());
+        let data = dir.join("data");
+        let port = ports::free_port();
         create(&data)?;
         let is_valkey = name == "valkey";
         let (program, args, compaction) = if is_valkey {

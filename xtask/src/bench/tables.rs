@@ -216,7 +216,8 @@ fn ahead(table: &Table, line: &Line, results: &Results) -> String {
     let upsets = rounds
         .clone()
         .filter(|lead| lead.total_cmp(&1.0) != overall.total_cmp(&1.0));
-    let (factor, rounds) = (overall.max(1.0 / overall), rounds.count());
+    let factor = overall.max(1.0 / overall);
+    let rounds = rounds.count();
     // Sizes hardly depend on the machine's speed.
     let is_unproven = rounds < ROUNDS_MIN && factor < ROUND_NOISE && !of.contains("_bytes");
     if factor < NOISE {
@@ -298,7 +299,8 @@ mod tests {
             (&[5, 5, 9], "**A**, 2.0 ×"),
             (&[15], "no clear lead"),
         ] {
-            let (mut results, table) = (Results::default(), plan().tables.remove(0));
+            let mut results = Results::default();
+            let table = plan().tables.remove(0);
             for (round, rate) in (1..).zip(rates) {
                 results.add("w/we", round, json!({ "items_per_s": rate }));
                 results.add("w/a", round, json!({ "items_per_s": 10 }));
@@ -325,7 +327,8 @@ mod tests {
 
     #[test]
     fn only_figures_from_a_single_round_are_marked() {
-        let (mut results, table) = (Results::default(), plan().tables.remove(0));
+        let mut results = Results::default();
+        let table = plan().tables.remove(0);
         results.add("w/we", 1, json!({"items_per_s": 20}));
         results.add("w/we", 2, json!({"items_per_s": 40}));
         let repeated = "| rate | 30/s (20–40) |  |  |  |\n";
@@ -337,7 +340,8 @@ mod tests {
 
     #[test]
     fn a_ratio_compares_figures_of_the_same_round() {
-        let (mut results, mut table) = (Results::default(), plan().tables.remove(0));
+        let mut results = Results::default();
+        let mut table = plan().tables.remove(0);
         (table.ahead, table.baseline) = (false, Some("direct".to_owned()));
         for (round, (own, direct)) in (1..).zip([(10, 20), (90, 100), (40, 50)]) {
             results.add("w/we", round, json!({ "items_per_s": own }));
@@ -355,7 +359,8 @@ mod tests {
 
     #[test]
     fn a_range_is_shown_only_if_its_ends_read_differently() {
-        let (median, min) = (610.0, 609.9);
+        let median = 610.0;
+        let min = 609.9;
         let shown = |max| cell("w/a items_per_s", Summary { median, min, max });
         assert_eq!([610.2, 701.0].map(shown), ["610/s", "610/s (610–701)"]);
     }
@@ -373,7 +378,8 @@ mod tests {
 
     #[test]
     fn a_count_has_no_decimals() {
-        let (median, min) = (0.0, 0.0);
+        let median = 0.0;
+        let min = 0.0;
         let shown = |max| cell("w/a failed_count", Summary { median, min, max });
         assert_eq!([0.0, 3.0].map(shown), ["0", "0 (0–3)"]);
     }

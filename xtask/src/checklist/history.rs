@@ -136,7 +136,8 @@ pub(super) mod tests {
     use super::*;
 
     pub fn hashes(code: &str, inputs: &str) -> Hashes {
-        let (code, inputs) = (code.to_owned(), inputs.to_owned());
+        let code = code.to_owned();
+        let inputs = inputs.to_owned();
         Hashes { code, inputs }
     }
 

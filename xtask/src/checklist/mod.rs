@@ -100,7 +100,8 @@ impl<'a> Checklist<'a> {
             && let Some(code) = Code::read(self.workspace)
         {
             entries.retain(|entry| {
-                let (subject, hashes) = (entry.subject(), hashes(&code, entry));
+                let subject = entry.subject();
+                let hashes = hashes(&code, entry);
                 let run = (self.history).passed(&subject, &hashes, resume, skipped::is_ci());
                 runs.extend(run.cloned());
                 run.is_none()
@@ -150,7 +151,8 @@ impl<'a> Checklist<'a> {
         details: Vec<String>,
     ) -> Result<(), String> {
         let of = |code: Option<&Code>| code.map(|code| hashes(code, entry)).unwrap_or_default();
-        let (before, after) = (of(start.code.as_ref()), Code::read(self.workspace));
+        let before = of(start.code.as_ref());
+        let after = Code::read(self.workspace);
         let hashes = match outcome {
             // A failure must cancel an earlier pass, whatever was edited meanwhile.
             Outcome::Failed => before.clone(),

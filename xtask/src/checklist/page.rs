@@ -59,7 +59,8 @@ impl<'a> Row<'a> {
         if let failures @ 1.. = failures.count() {
             result += &format!(" (earlier failures on this code: {failures})");
         }
-        let (time, commit) = (time(run.seconds), &run.commit);
+        let time = time(run.seconds);
+        let commit = &run.commit;
         format!("| {name} | {result} | {time} | {commit} |\n")
     }
 }
@@ -116,7 +117,8 @@ mod tests {
     fn each_state_of_a_subject_has_its_row() {
         let stage = |name: &str| Subject::Stage(name.into());
         let mutant = Subject::Mutant("m".into());
-        let (now, touched) = (hashes("new", "x"), hashes("old", "y"));
+        let now = hashes("new", "x");
+        let touched = hashes("old", "y");
         let with = |details: &str, run| Run {
             details: vec![details.into()],
             ..run

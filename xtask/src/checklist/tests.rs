@@ -33,7 +33,8 @@ struct Checkout {
 impl Checkout {
     fn new() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let (root, target) = (directory.path().into(), directory.path().join("target"));
+        let root = directory.path().into();
+        let target = directory.path().join("target");
         let checkout = Self {
             workspace: Workspace { root, target },
             _directory: directory,
@@ -65,7 +66,8 @@ impl Checkout {
 
     fn record(&self, stage: Stage, script: &str, outcome: Outcome) {
         let checklist = self.open(None, None);
-        let (start, duration) = (checklist.start(), Duration::from_mins(3));
+        let start = checklist.start();
+        let duration = Duration::from_mins(3);
         self.sh(script);
         let recorded = checklist.record(&start, &stage, duration, outcome, Vec::new());
         recorded.expect("recorded");

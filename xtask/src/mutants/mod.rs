@@ -60,7 +60,8 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     while let round @ [_, ..] = &*take_round(&mut waiting, &checklist) {
         let start = checklist.start();
         for judged in bench.judge_all(round)? {
-            let (mutant, details) = (&judged.mutant, report::details(&judged.fate));
+            let mutant = &judged.mutant;
+            let details = report::details(&judged.fate);
             let (outcome, words) = match judged.fate {
                 Fate::Killed(_) => (Outcome::Passed, "found by"),
                 Fate::Survived | Fate::Undecided(_) => (Outcome::Failed, "NOT FOUND"),
@@ -154,7 +155,8 @@ impl Bench {
                 Fate::Killed(seed) => simulation(1, seed),
                 Fate::Survived | Fate::Undecided(_) => continue,
             };
-            let (mutant, begun) = (&judged.mutant, Instant::now());
+            let mutant = &judged.mutant;
+            let begun = Instant::now();
             let checked = passes.entry((mutant.killer.clone(), options.clone()));
             if !*checked.or_insert_with(|| self.passes_unchanged(mutant, options)) {
                 judged.fate = Fate::Undecided("its killer fails without it too".to_owned());
@@ -166,7 +168,8 @@ impl Bench {
 
     /// Seeds one fault and runs its killer.
     fn judge(&self, mutant: Mutant) -> Result<Judged, String> {
-        let (name, begun) = (&mutant.name, Instant::now());
+        let name = &mutant.name;
+        let begun = Instant::now();
         self.scratch.renew()?;
         let patch = self.patches.join(format!("{name}.patch"));
         let fate = if self.scratch.apply(&patch).is_err() {
@@ -198,7 +201,8 @@ impl Bench {
 
     /// Runs a mutant's killer on the unchanged code.
     fn passes_unchanged(&self, mutant: &Mutant, options: Vec<String>) -> bool {
-        let (name, killer) = (format!("{}.unchanged", mutant.name), &mutant.killer);
+        let name = format!("{}.unchanged", mutant.name);
+        let killer = &mutant.killer;
         self.logged(&name, self.cargo(killer).args(options)).is_ok()
     }
 
@@ -239,7 +243,8 @@ impl Bench {
 
 /// The options of a simulation.
 fn simulation(seeds: u64, first: u64) -> Vec<String> {
-    let (seeds, first) = (seeds.to_string(), first.to_string());
+    let seeds = seeds.to_string();
+    let first = first.to_string();
     ["--seeds", &seeds, "--seed-base", &first, "--jobs", "2"]
         .map(str::to_owned)
         .to_vec()

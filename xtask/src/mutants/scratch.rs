@@ -47,7 +47,8 @@ impl Scratch {
 
     fn copy(&self, names: &BTreeSet<&Path>) -> io::Result<()> {
         for name in names {
-            let (from, to) = (self.original.root.join(name), self.tree.join(name));
+            let from = self.original.root.join(name);
+            let to = self.tree.join(name);
             let content = match fs::read(&from) {
                 // It is deleted, and still in git's index.
                 Err(error) if error.kind() == ErrorKind::NotFound => match fs::remove_file(&to) {

@@ -237,7 +237,8 @@ mod tests {
     #[test]
     fn a_stage_needs_rabbitmq_4_only_if_it_runs_on_it() {
         let needing = |flags: &[&str]| {
-            let (how, mut stages) = (options(flags).how, chosen(flags));
+            let how = options(flags).how;
+            let mut stages = chosen(flags);
             stages.retain(|stage| how.tools(stage).contains(&BROKER_4));
             assert!((stages.iter()).all(|stage| how.tools(stage).contains(&SYSTEM_BROKER)));
             Vec::from_iter(stages.iter().map(|stage| stage.0)).join(" ")

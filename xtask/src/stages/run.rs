@@ -48,7 +48,8 @@ impl Entry for Chosen<'_> {
     /// The script without the functions of the other stages. Many stages call that of `build`.
     fn definition(&self) -> String {
         let own = [self.stage.0, "build"].map(function);
-        let (mut definition, mut is_in_other_stage) = (String::new(), false);
+        let mut definition = String::new();
+        let mut is_in_other_stage = false;
         for line in include_str!("../../stages.sh").lines() {
             if let Some((name, _)) = line.split_once("() {") {
                 is_in_other_stage |= name.starts_with("stage_") && !own.iter().any(|it| it == name);
@@ -109,7 +110,8 @@ impl<'a> Summary<'a> {
     fn print(&self) {
         println!("\n{}", self.table);
         if !self.skips.is_empty() {
-            let (count, list) = (self.skips.len(), self.skips.join("\n  "));
+            let count = self.skips.len();
+            let list = self.skips.join("\n  ");
             println!("{count} SKIPPED, which fails in CI:\n  {list}");
         }
     }
@@ -147,7 +149,8 @@ pub fn run(workspace: &Workspace, how: &How, stages: Vec<Stage>) -> Result<(), S
         if !summary.admit(&checklist, &chosen) {
             return Ok(());
         }
-        let (start, begun) = (checklist.start(), Instant::now());
+        let start = checklist.start();
+        let begun = Instant::now();
         let (outcome, skips) = run_stage(workspace, chosen, has_slice);
         checklist.record(&start, &chosen, begun.elapsed(), outcome, skips.clone())?;
         summary.skips.extend(skips);
@@ -188,7 +191,8 @@ pub fn run_while_installing(
 
 /// Returns the outcome, and the tests and checks that could not run.
 fn run_stage(workspace: &Workspace, chosen: Chosen, has_slice: bool) -> (Outcome, Vec<String>) {
-    let (name, how) = (chosen.stage.0, chosen.how);
+    let name = chosen.stage.0;
+    let how = chosen.how;
     println!("\n=== {name} ===");
     let list = workspace.target.join(format!("skipped-{}", process::id()));
     // Tests around a broker often wait for elections, timeouts and restarts.

@@ -160,7 +160,8 @@ impl Accounts {
             #[serde(borrow)]
             tenant: Cow<'a, str>,
         }
-        let (mut sorter, mut sequence) = (Sorter::new(scratch, SORT_BYTES_MAX), 0_u64);
+        let mut sorter = Sorter::new(scratch, SORT_BYTES_MAX);
+        let mut sequence = 0_u64;
         each_line(indexes, |line, path| {
             let Named { tenant } = serde_json::from_str(line).at(path)?;
             sequence += 1;
@@ -180,7 +181,8 @@ impl Accounts {
 
     /// Returns a tenant's index lines. Must be called for every wanted tenant, in name order.
     pub(crate) fn take(&mut self, tenant: &str) -> io::Result<Vec<u8>> {
-        let (mut lines, prefix) = (Vec::new(), [tenant.as_bytes(), &[0]].concat());
+        let mut lines = Vec::new();
+        let prefix = [tenant.as_bytes(), &[0]].concat();
         let is_later =
             |next: &io::Result<Vec<u8>>| next.as_ref().is_ok_and(|next| !next.starts_with(&prefix));
         while let Some(sorted) = self.0.next_if(|next| !is_later(next)).transpose()? {

@@ -402,7 +402,8 @@ mod tests {
 
     fn shown(change: &Change) -> String {
         let version = &change.version;
-        let (parts, id) = (version.parts(), change.id.as_deref().unwrap_or("-"));
+        let parts = version.parts();
+        let id = change.id.as_deref().unwrap_or("-");
         let values = String::from_iter(
             parts
                 .values()
@@ -413,7 +414,9 @@ mod tests {
             .doubt
             .map(|doubt| format!(" {doubt:?}"))
             .unwrap_or_default();
-        let (sign, revision, time) = (change.effect.sign, parts.revision, parts.time_ms);
+        let sign = change.effect.sign;
+        let revision = parts.revision;
+        let time = parts.time_ms;
         format!("{sign:+} {id} {revision} {time}{values}{doubt}")
     }
 
@@ -442,7 +445,8 @@ mod tests {
 
     #[test]
     fn the_books_may_be_added_after_the_list() {
-        let (listed, booked) = ((Listed, "x 0 5 a=1"), [Billed, Corrected]);
+        let listed = (Listed, "x 0 5 a=1");
+        let booked = [Billed, Corrected];
         let [billed, corrected] = booked.map(|provenance| (provenance, listed.1));
         assert_eq!(diff(&[listed, billed]), [""; 0]);
         assert_eq!(

@@ -109,7 +109,8 @@ impl PeriodDraft<'_> {
             period: record.period,
             has_voids: !record.voided.is_empty(),
         };
-        let (block, start) = (header.block(&self.lines)?, self.draft.blocks.bytes());
+        let block = header.block(&self.lines)?;
+        let start = self.draft.blocks.bytes();
         self.draft.blocks.write_all(&block)?;
         record.block = start..start + block.len() as u64;
         self.lines.clear();

@@ -101,14 +101,12 @@ pub(crate) fn remedy(tenant: &str, line: &Line, loss: Doubt) -> String {
         Doubt::Gone if line.id.is_some() => "post again",
         Doubt::Gone => "without an id, so lost, corrected or voided",
     };
-    let (as_posted, mut json) = (
-        Line {
-            sign: 0,
-            missing: false,
-            ..line.clone()
-        },
-        Vec::new(),
-    );
+    let as_posted = Line {
+        sign: 0,
+        missing: false,
+        ..line.clone()
+    };
+    let mut json = Vec::new();
     as_posted.entry().encode(tenant, &mut json);
     format!("{what}: {}", String::from_utf8_lossy(&json).trim_end())
 }

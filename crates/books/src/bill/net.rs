@@ -71,7 +71,8 @@ impl<'a> Net<'a> {
     }
 
     pub(crate) fn add(&mut self, line: &Line) -> io::Result<()> {
-        let (version, suffix) = (&line.version, Side::of(line).suffix());
+        let version = &line.version;
+        let suffix = Side::of(line).suffix();
         let meters = version.meters();
         meters
             .filter_map(|meter| version.only_in(|other| other == meter))

@@ -76,7 +76,8 @@ fn without_matches(changes: Vec<Change>) -> Vec<Change> {
 pub(crate) fn matched_by_meter(
     changes: impl Iterator<Item = io::Result<Change>>,
 ) -> impl Iterator<Item = io::Result<Change>> {
-    let (mut changes, mut ready) = (changes.peekable(), Vec::new().into_iter());
+    let mut changes = changes.peekable();
+    let mut ready = Vec::new().into_iter();
     std::iter::from_fn(move || {
         loop {
             if let Some(change) = ready.next() {

@@ -53,7 +53,8 @@ impl Stretch {
                 .or_default();
             stretch.digests.add_all(&record.digests);
             if !record.block.is_empty() {
-                let (closing, bytes) = (record.closing, record.block.clone());
+                let closing = record.closing;
+                let bytes = record.block.clone();
                 stretch.blocks.push(Block { closing, bytes });
             }
         }

@@ -255,7 +255,8 @@ impl<'a> Tally<'a> {
                 rows.insert(charge, [(String::new(), row)].into());
             }
         }
-        let (tenant, period) = (record.tenant.clone(), self.period);
+        let tenant = record.tenant.clone();
+        let period = self.period;
         let adjustment = record.period < record.closing;
         let rows = rows
             .into_iter()

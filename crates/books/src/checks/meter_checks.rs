@@ -59,7 +59,8 @@ pub(crate) async fn check_meters(
     let billed = new.period.meter_names();
     let free = BTreeSet::from_iter(names.meters().filter(|meter| !billed.contains(&***meter)));
     let bills_nothing = !billed.iter().any(|meter| names.has_meter(meter));
-    let (since, mut warnings) = (names.since.to_string(), Vec::new());
+    let since = names.since.to_string();
+    let mut warnings = Vec::new();
     for &meter in &billed {
         let is_unknown = periods.is_new(meter) && !names.has_meter(meter);
         let Some(other) = nearest(meter, free.iter().copied()).filter(|_| is_unknown) else {
@@ -93,7 +94,8 @@ async fn is_lacking(
     meters: &[&str],
     dimension: &str,
 ) -> Result<bool, Error> {
-    let (span, mut has_usage) = ([&*new.period.from, &new.period.to], false);
+    let span = [&*new.period.from, &new.period.to];
+    let mut has_usage = false;
     for meter in meters {
         if reads::has(service, &new.tenants, meter, Some(dimension), span).await? {
             return Ok(false);
@@ -120,7 +122,8 @@ pub(crate) async fn check_dimensions(
     new: &Manifest,
     names: &Names,
 ) -> Result<(), Error> {
-    let (mut sums, mut wanted) = (Vec::new(), Vec::new());
+    let mut sums = Vec::new();
+    let mut wanted = Vec::new();
     for charge in new.period.charges() {
         match charge.measure {
             Measure::Sum => sums.push(charge.meter),

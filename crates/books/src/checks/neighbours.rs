@@ -80,16 +80,15 @@ pub(crate) fn check(
     let mut warnings = Vec::new();
     let with_siblings =
         manifest.previous.is_none() || matches!(manifest.tenants, Tenants::Prefix(_));
-    let (tenants, all) = (&manifest.tenants, Tenants::Prefix(String::new()));
+    let tenants = &manifest.tenants;
+    let all = Tenants::Prefix(String::new());
     for (neighbour, is_sibling) in neighbours(folder, with_siblings) {
         let closings = folder::read(&neighbour).unwrap_or_default();
         let Some(last) = closings.last().map(|last| &last.manifest) else {
             continue;
         };
-        let (theirs, services) = (
-            &last.tenants,
-            last.service.as_ref().zip(manifest.service.as_ref()),
-        );
+        let theirs = &last.tenants;
+        let services = last.service.as_ref().zip(manifest.service.as_ref());
         if !theirs.overlap(tenants)
             || is_sibling && services.is_some_and(|(one, other)| one != other)
         {

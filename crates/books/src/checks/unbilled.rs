@@ -71,7 +71,8 @@ struct Selection<'l> {
 fn select<'l>(lists: &'l [NameList], accounted: &BTreeSet<&str>) -> Selection<'l> {
     let mut lists = Vec::from_iter(lists.iter().map(|list| (list, unbilled(list, accounted))));
     lists.sort_by_key(|(_, meters)| meters.len());
-    let (mut selection, mut selected) = (Selection::default(), BTreeSet::new());
+    let mut selection = Selection::default();
+    let mut selected = BTreeSet::new();
     for (list, mut meters) in lists {
         meters.retain(|meter| !selected.contains(meter));
         let fits = selected.len() + meters.len() <= CHECKED_METERS_MAX;
@@ -93,7 +94,8 @@ async fn has_usage(
     accounted: &BTreeSet<&str>,
     span: [&str; 2],
 ) -> Result<bool, Error> {
-    let (meters, mut cursor) = (BTreeSet::from_iter(meter), None);
+    let meters = BTreeSet::from_iter(meter);
+    let mut cursor = None;
     let is_exempt = |entry: Entry<'_>| {
         let is_accounted = (entry.values.iter()).all(|(meter, _)| accounted.contains(&**meter));
         is_accounted || !is_usage(&entry) || is_cancelled(&entry)
@@ -123,7 +125,8 @@ pub(super) async fn users(
         measure: Aggregate::Count,
         span,
     };
-    let (mut candidates, mut users) = (Vec::new(), Vec::new());
+    let mut candidates = Vec::new();
+    let mut users = Vec::new();
     let add = |tenant, count: Decimal| candidates.extend((count > Decimal::ZERO).then_some(tenant));
     reads::totals(service, tenants, question, add).await?;
     for tenant in candidates {
@@ -162,11 +165,13 @@ pub(crate) async fn check(
     if new.ignores_other_meters {
         return Ok(());
     }
-    let (accounted, open) = (accounted(new), periods.span(&periods.open));
+    let accounted = accounted(new);
+    let open = periods.span(&periods.open);
     let selection = select(&names.lists, &accounted);
     let describe = |meter| describe_usage(service, &new.tenants, meter, open);
     let reads = stream::iter(selection.meters).map(describe);
-    let (mut reads, mut omitted) = (reads.buffered(PARALLEL_MAX), Vec::new());
+    let mut reads = reads.buffered(PARALLEL_MAX);
+    let mut omitted = Vec::new();
     while let Some(usage) = reads.try_next().await? {
         if omitted.len() == NAMED_METERS_MAX {
             omitted.push("and perhaps more".to_owned());

@@ -123,7 +123,8 @@ mod tests {
         }
 
         fn verdict(&self, source: Source) -> Option<Verdict> {
-            let (findings, is_last) = (&self.findings, self.is_last_attempt);
+            let findings = &self.findings;
+            let is_last = self.is_last_attempt;
             judge_draft(findings, &digests(1), &self.expected, source, is_last)
         }
     }

@@ -155,7 +155,8 @@ impl<'a> Attempt<'a> {
         while !self.has_given_up() {
             self.stop_if_asked()?;
             let batch: io::Result<Vec<_>> = changes.by_ref().take(BATCH_CHANGES_MAX).collect();
-            let (batch, findings) = (batch.at(&run.scratch)?, &mut self.findings);
+            let batch = batch.at(&run.scratch)?;
+            let findings = &mut self.findings;
             if batch.is_empty() {
                 break;
             }
@@ -179,7 +180,8 @@ impl<'a> Attempt<'a> {
                     findings.has_unlisted_versions |= found.meters.len() + found.expired.len() > 0;
                 }
                 let (line, loss) = judge(change, found, &account.voided);
-                let (entry, tally) = (line.entry(), tally.borrow());
+                let entry = line.entry();
+                let tally = tally.borrow();
                 // A memo entry has billed nothing, so nothing is lost with it.
                 let loss = loss.filter(|loss| *loss != Doubt::Gone || !tally.is_memo(&entry));
                 let losses = &mut findings.losses;

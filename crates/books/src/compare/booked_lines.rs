@@ -57,7 +57,8 @@ impl Tenant<'_> {
                 may_be_lost: has_losses && !manifest.has_index(),
             });
             entries::read_block(&source.path, &block.bytes).map(move |json| {
-                let (json, source) = (json.at(&source.path)?, Rc::clone(&source));
+                let json = json.at(&source.path)?;
+                let source = Rc::clone(&source);
                 Ok(BookedLine { json, source })
             })
         })

@@ -19,7 +19,8 @@ impl Attempt<'_> {
         listed: &BTreeSet<usize>,
         draft: &mut Draft,
     ) -> Result<(), Halt> {
-        let (periods, scratch) = (&self.tenant.run.periods, &self.tenant.run.scratch);
+        let periods = &self.tenant.run.periods;
+        let scratch = &self.tenant.run.scratch;
         let mut diff = Diff::new(scratch, SORT_BYTES_MAX);
         for stretch in listed.iter().flat_map(|period| self.stretches(*period)) {
             self.tenant.add_blocks(&stretch.blocks, &mut diff)?;
@@ -32,7 +33,8 @@ impl Attempt<'_> {
         }
         let mut changes = diff.finish().at(scratch)?.peekable();
         for &number in listed {
-            let (times_ms, mut period) = (periods.times_ms(number), self.open(number, draft)?);
+            let times_ms = periods.times_ms(number);
+            let mut period = self.open(number, draft)?;
             let is_outside = |change: &Change| !times_ms.contains(&change.time_ms);
             let within =
                 std::iter::from_fn(|| changes.next_if(|next| !next.as_ref().is_ok_and(is_outside)));

@@ -72,7 +72,8 @@ pub(crate) struct Tenant<'a> {
 impl Tenant<'_> {
     /// The service's digest of a meter between two instants.
     pub(super) fn read_span(&self, meter: &str, span: [&str; 2]) -> Result<Digest, Error> {
-        let (run, tenant) = (self.run, Tenants::Tenant(self.name.to_owned()));
+        let run = self.run;
+        let tenant = Tenants::Tenant(self.name.to_owned());
         let mut digest = Digest::default();
         let question = Question {
             meter,

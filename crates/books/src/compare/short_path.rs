@@ -31,9 +31,11 @@ impl Attempt<'_> {
         listed: &BTreeSet<usize>,
         draft: &mut Draft,
     ) -> Result<(), Halt> {
-        let (periods, scratch) = (&self.tenant.run.periods, &self.tenant.run.scratch);
+        let periods = &self.tenant.run.periods;
+        let scratch = &self.tenant.run.scratch;
         for &number in listed {
-            let (stretches, mut period) = (self.stretches(number), self.open(number, draft)?);
+            let stretches = self.stretches(number);
+            let mut period = self.open(number, draft)?;
             let changed = self.changed_stretches(number, &stretches)?;
             for at in &changed {
                 self.draft_stretch(&stretches[*at], &mut period)?;
@@ -43,7 +45,8 @@ impl Attempt<'_> {
             }
             let unchanged = (0..stretches.len()).filter(|at| !changed.contains(at));
             if changed.len() < stretches.len() && periods[number].has_only_sums() {
-                let (tally, records) = (&mut period.tally, &self.booked(number).records);
+                let tally = &mut period.tally;
+                let records = &self.booked(number).records;
                 tally.total_sums_from_rows(|add| self.tenant.each_total(records, add))?;
             } else {
                 for at in unchanged {
@@ -78,7 +81,8 @@ impl Attempt<'_> {
     /// The texts of times in a period. Its own ends keep their texts, which may be before 1970.
     fn span(&self, period: usize, times_ms: &Range<u64>) -> [String; 2] {
         let periods = &self.tenant.run.periods;
-        let (whole, period) = (periods.times_ms(period), &periods[period]);
+        let whole = periods.times_ms(period);
+        let period = &periods[period];
         let text = |ms, end_ms, end: &String| {
             if ms == end_ms {
                 end.clone()
@@ -97,7 +101,8 @@ impl Attempt<'_> {
         stretch: &Stretch,
         period: &mut OpenPeriod<'_>,
     ) -> Result<(), Halt> {
-        let (tenant, scratch) = (self.tenant, &self.tenant.run.scratch);
+        let tenant = self.tenant;
+        let scratch = &self.tenant.run.scratch;
         let [before, largest, after] = stretch.around_largest_closing();
         let refunds = self.refund_times(stretch)?;
         let mut billed = Merge {
@@ -151,8 +156,10 @@ impl Attempt<'_> {
     /// Tallies what the books bill for a stretch. A peak, a latest value or a distinct count needs
     /// the entries of all stretches.
     fn tally_from_books(&self, stretch: &Stretch, tally: &mut Tally<'_>) -> Result<(), Error> {
-        let (tenant, scratch) = (self.tenant, &self.tenant.run.scratch);
-        let (refunds, mut net) = (self.refund_times(stretch)?, Net::new(scratch));
+        let tenant = self.tenant;
+        let scratch = &self.tenant.run.scratch;
+        let refunds = self.refund_times(stretch)?;
+        let mut net = Net::new(scratch);
         for line in tenant.lines_of(&stretch.blocks) {
             let line = line?;
             let entry = line.entry()?;

@@ -59,7 +59,8 @@ impl Survey {
             open.chain(extra.into_iter().map(move |term| (meter, term, false)))
         });
         let reads = stream::iter(reads).map(|(meter, term, adds_to_open)| {
-            let (survey, span) = (&survey, periods.span(&term.periods));
+            let survey = &survey;
+            let span = periods.span(&term.periods);
             reads::totals(
                 service,
                 tenants,

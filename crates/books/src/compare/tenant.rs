@@ -34,7 +34,8 @@ impl Tenant<'_> {
 
     /// Drafts the tenant until [`judge_draft`] accepts a draft, or reports a loss.
     fn attempts(&self) -> Result<Outcome, Halt> {
-        let (open, mut attempts_left) = (&self.task.open, ATTEMPTS_MAX);
+        let open = &self.task.open;
+        let mut attempts_left = ATTEMPTS_MAX;
         let (mut listed, mut expected) = self.first_plan()?;
         loop {
             attempts_left -= 1;
@@ -74,7 +75,8 @@ impl Tenant<'_> {
 
     /// The digests of the books plus `draft`: over all open periods, and by period.
     fn digests_with(&self, draft: &Draft) -> (Digests, ByPeriod) {
-        let (mut all, mut by_period) = (self.task.balance.digests.clone(), self.booked());
+        let mut all = self.task.balance.digests.clone();
+        let mut by_period = self.booked();
         for record in &draft.records {
             let of_period = by_period.entry(record.period).or_default();
             of_period.add_all(&record.digests);
@@ -85,7 +87,8 @@ impl Tenant<'_> {
 
     /// Drafts the `listed` periods. The draft is incomplete if the losses have remedies.
     fn draft(&self, listed: &BTreeSet<usize>, is_last: bool) -> Result<(Draft, Findings), Halt> {
-        let (mut attempt, mut draft) = (Attempt::new(self), Draft::new(&self.run.scratch));
+        let mut attempt = Attempt::new(self);
+        let mut draft = Draft::new(&self.run.scratch);
         // The short path is right only if the digests agree afterwards, and the last attempt is
         // billed even if they do not.
         if is_last || self.run.recheck {
@@ -105,7 +108,8 @@ impl Tenant<'_> {
 
     /// The periods to list first, and the digests that the open periods should then have.
     fn first_plan(&self) -> Result<(BTreeSet<usize>, Digests), Halt> {
-        let (open, newest) = (self.task.open.clone(), self.run.periods.newest());
+        let open = self.task.open.clone();
+        let newest = self.run.periods.newest();
         let booked = self.account.periods.keys().copied();
         let Some(found) = &self.task.found else {
             // Returns early for an erased or hidden tenant, before its books are read.

@@ -147,7 +147,8 @@ fn scan(json: &str) -> Option<Entry<'_>> {
     if json.contains('\\') {
         return None;
     }
-    let (mut rest, mut entry) = (Rest(json.strip_prefix('{')?), Entry::default());
+    let mut rest = Rest(json.strip_prefix('{')?);
+    let mut entry = Entry::default();
     if rest.skip(r#""tenant":"#).is_some() {
         rest.string()?;
         rest.skip(",")?;
@@ -206,7 +207,9 @@ mod tests {
             dimensions in btree_map(TEXT, TEXT, 0..3),
             (head, end) in prop::sample::select(&[("{", "}"), (r#"{"tenant":"t","#, BILLED_END)]),
         ) {
-            let (id, values, dimensions) = (json!(id), json!(values), json!(dimensions));
+            let id = json!(id);
+            let values = json!(values);
+            let dimensions = json!(dimensions);
             let line = format!(
                 "{head}\"id\":{id},\"time\":\"2025-05-01T00:00:00.250Z\",\"revision\":{revision},\
                  \"values\":{values},\"dimensions\":{dimensions}{end}"

@@ -69,7 +69,8 @@ pub(crate) fn index(
     mut each: impl FnMut(Indexed<'_>),
 ) -> io::Result<()> {
     let invalid = || io::Error::new(ErrorKind::InvalidData, "a block has no valid header");
-    let (end, mut start) = (file.seek(SeekFrom::End(0))?, 0);
+    let end = file.seek(SeekFrom::End(0))?;
+    let mut start = 0;
     while start < end {
         let mut head = [0; HEAD_BYTES];
         file.seek(SeekFrom::Start(start))?;
@@ -146,9 +147,11 @@ mod tests {
         fn blocks_are_found_by_their_headers_and_are_one_gzip_file(
             blocks in vec(("\\PC{1,9}", vec(line(), 0..4)), 1..4)
         ) {
-            let (mut file, mut plain) = (tempfile::NamedTempFile::new()?, Vec::new());
+            let mut file = tempfile::NamedTempFile::new()?;
+            let mut plain = Vec::new();
             for (period, (tenant, lines)) in blocks.iter().enumerate() {
-                let (start, has_voids) = (plain.len(), period == 1);
+                let start = plain.len();
+                let has_voids = period == 1;
                 lines.iter().for_each(|line| line.entry().encode(tenant, &mut plain));
                 file.write_all(&Header { tenant, period, has_voids }.block(&plain[start..])?)?;
             }

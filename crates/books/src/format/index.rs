@@ -107,9 +107,11 @@ pub(crate) fn of_version_1(
     path: &Path,
     missing: &[String],
 ) -> io::Result<impl Iterator<Item = io::Result<Record>>> {
-    let (mut records, mut hasher) = (Vec::new(), EntryHasher::default());
+    let mut records = Vec::new();
+    let mut hasher = EntryHasher::default();
     entries::index(File::open(path)?, |Indexed { header, range }| {
-        let (tenant, period) = (header.tenant.to_owned(), header.period);
+        let tenant = header.tenant.to_owned();
+        let period = header.period;
         records.push(Record {
             tenant,
             closing,
@@ -124,7 +126,8 @@ pub(crate) fn of_version_1(
         let has_losses = missing.contains(&record.tenant);
         for line in entries::read_block(path, &record.block) {
             let line = Line::decode(&line?).map_err(io::Error::other)?;
-            let (parts, id) = (line.version.parts(), line.id.as_deref());
+            let parts = line.version.parts();
+            let id = line.id.as_deref();
             hasher.start(
                 id.unwrap_or_default(),
                 (parts.revision, parts.time_ms),

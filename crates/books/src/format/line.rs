@@ -76,7 +76,8 @@ impl<'a> Entry<'a> {
     /// The list entry of a version.
     pub(crate) fn of(id: Option<&'a str>, version: &'a Version) -> Self {
         let parts = version.parts();
-        let (values, dimensions) = (parts.values(), parts.dimensions());
+        let values = parts.values();
+        let dimensions = parts.dimensions();
         Self {
             id: id.map(Cow::from),
             time_ms: parts.time_ms,
@@ -208,7 +209,8 @@ mod tests {
     );
 
     fn booked(tenant: &str, listed: &str, sign: i8) -> String {
-        let (mut entry, mut line) = (Entry::decode(listed).unwrap(), Vec::new());
+        let mut entry = Entry::decode(listed).unwrap();
+        let mut line = Vec::new();
         entry.sign = sign;
         entry.encode(tenant, &mut line);
         String::from_utf8(line).unwrap().trim_end().to_owned()

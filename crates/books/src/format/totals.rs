@@ -113,7 +113,9 @@ pub(crate) fn write_csv(ndjson: &Path, by: &[String], csv: &mut impl Write) -> i
         for text in leading.into_iter().chain(texts) {
             write!(csv, "{},", csv_field(&text))?;
         }
-        let (from, to, value) = (total.from, total.to, total.value);
+        let from = total.from;
+        let to = total.to;
+        let value = total.value;
         let period_total = total.period_total.unwrap_or_default();
         writeln!(
             csv,

@@ -129,7 +129,8 @@ mod tests {
 
     /// The instant that `text` means as an end, in books with these boundaries.
     fn end(name: &str, boundaries: &[&str], text: &str, from: Option<&str>) -> Timestamp {
-        let (zone, boundaries) = (&zone(name).expect("a zone"), boundaries.to_vec());
+        let zone = &zone(name).expect("a zone");
+        let boundaries = boundaries.to_vec();
         instant(&Dates { zone, boundaries }.end(text, from).expect("a date"))
     }
 
@@ -164,7 +165,8 @@ mod tests {
 
     #[test]
     fn an_hour_that_is_asked_for_can_still_be_closed() {
-        let (old, new) = ("2024-04-01T00:00:00+06:00", "2024-04-01T00:00:00+05:00");
+        let old = "2024-04-01T00:00:00+06:00";
+        let new = "2024-04-01T00:00:00+05:00";
         let by_hand = "2024-03-31T23:00:00+05:00";
         for (boundaries, text, from) in [
             (&[old][..], new, None),

@@ -87,7 +87,8 @@ impl Request {
     pub(crate) fn plan(&self, closings: &[&Manifest], now: Timestamp) -> Result<Plan, String> {
         let (zone, tenants) = self.fixed(closings.first().copied())?;
         self.check_stops(closings)?;
-        let (dates, given) = (Dates::new(&zone, closings), self.from.as_deref());
+        let dates = Dates::new(&zone, closings);
+        let given = self.from.as_deref();
         let to = dates.end(&self.to, given)?;
         let given = given.map(|from| dates.start(from)).transpose()?;
         let repeated =
@@ -257,7 +258,8 @@ impl Request {
 
     /// Refuses flags that ask for more than the existing closing of `closed` has done.
     fn check_repeat(&self, closed: &Period, newly_final: Option<String>) -> Result<(), String> {
-        let (to, by) = (&closed.to, self.by.clone().map(deduplicated));
+        let to = &closed.to;
+        let by = self.by.clone().map(deduplicated);
         if let Some(date) = newly_final {
             return Err(format!(
                 "the closing that ends at {to} exists already, and cannot make the periods before \

@@ -34,7 +34,8 @@ fn error(from: &str, to: &str, step: &str, tz: &str) -> String {
 fn since_cuts_the_first_bucket_and_moves_no_other_boundary() {
     let months = schedule("2025-04-01", "2025-07-01", "month", "UTC").expect("valid");
     let since = |since| months.clone().since(since).map(|cut| cut.boundaries());
-    let (june, july) = ("2025-06-01T00:00:00Z", "2025-07-01T00:00:00Z");
+    let june = "2025-06-01T00:00:00Z";
+    let july = "2025-07-01T00:00:00Z";
     let cut = "2025-05-31T22:00:00.001Z";
     assert_eq!(since(cut).expect("valid"), [cut, june, july]);
     assert_eq!(since("2025-06-01").expect("valid"), [june, july]);
@@ -351,7 +352,8 @@ fn a_period_that_probably_lacks_its_zone_has_a_warning() {
 
 #[test]
 fn boundaries_between_two_offsets_need_a_zone() {
-    let (from, april) = ("2025-03-01T00:00+01:00", "2025-04-01T00:00+02:00");
+    let from = "2025-03-01T00:00+01:00";
+    let april = "2025-04-01T00:00+02:00";
     let asked = Asked {
         from,
         to: Some(april),

@@ -127,8 +127,9 @@ impl Outcome {
 pub(super) async fn deliver(transport: &Transport, action: Action, items: &[Entry]) -> Outcome {
     let of_kind = |kind| Vec::from_iter(items.iter().filter(|item| item.kind() == kind));
     let mut groups = Vec::from([Kind::Reading, Kind::Event, Kind::Item].map(of_kind));
-    let (mut outcome, mut size, mut refusals) =
-        (Outcome::default(), transport.options.batch_size, 0);
+    let mut outcome = Outcome::default();
+    let mut size = transport.options.batch_size;
+    let mut refusals = 0;
     // Whether a failed attempt since the last acknowledgement may have stored its items.
     let mut may_count = false;
     while let Some(group) = groups.pop() {
@@ -214,7 +215,8 @@ async fn post_nothing(
     transport: &Transport,
     is_final: impl Fn(&ClientError) -> bool,
 ) -> Result<(), ClientError> {
-    let (path, mut may_count) = (path(transport, Action::Add, Kind::Item), false);
+    let path = path(transport, Action::Add, Kind::Item);
+    let mut may_count = false;
     let posted = transport.request_until(is_final, &mut may_count, &path, |http, url| {
         let request = http.post(url).header(CONTENT_TYPE, "application/x-ndjson");
         request.body("\n").timeout(transport.options.timeout)
@@ -260,10 +262,8 @@ async fn post(
     batch: &[&Entry],
     may_count: &mut bool,
 ) -> Result<Receipt, ClientError> {
-    let (path, held) = (
-        path(transport, action, batch[0].kind()),
-        transport.session.lock().held(),
-    );
+    let path = path(transport, action, batch[0].kind());
+    let held = transport.session.lock().held();
     let is_halved = |error: &ClientError| error.asks_for_halves() && batch.len() > 1;
     let posted = transport.request_until(is_halved, may_count, &path, |http, url| {
         held.add_to(http.post(url))

@@ -41,7 +41,8 @@ pub(super) async fn deliver_leftovers(
 ) -> bool {
     let service = transport.service();
     declined.retain(|_, (by, at)| *by == service && at.elapsed() < DECLINED_RETRY);
-    let (mut is_done, mut folders) = (declined.is_empty(), spool.folders());
+    let mut is_done = declined.is_empty();
+    let mut folders = spool.folders();
     folders.retain(|folder| !declined.contains_key(folder));
     for folder in folders {
         let mut files = spool_files::list(&folder);
@@ -121,7 +122,8 @@ fn settle(spool: &Spool, taken: &Taken, outcome: &Outcome) -> io::Result<()> {
     }
     let folder = taken.folder.display();
     if let Some(first) = outcome.refused.first() {
-        let (refused, error) = (outcome.refused.len(), &first.error);
+        let refused = outcome.refused.len();
+        let error = &first.error;
         let kept: usize = aside.values().map(Vec::len).sum();
         log(format_args!(
             "{refused} item(s) of {folder} were refused, of which {kept} stay: {error}"

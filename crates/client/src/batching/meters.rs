@@ -123,7 +123,8 @@ impl Client {
         at_least: Option<&str>,
         params: &MeterParams,
     ) -> MeterPages {
-        let (prefix, at_least) = (prefix.to_owned(), at_least.map(str::to_owned));
+        let prefix = prefix.to_owned();
+        let at_least = at_least.map(str::to_owned);
         self.meter_pages(MeterTenants::All { prefix, at_least }, params)
     }
 

@@ -420,7 +420,8 @@ impl Queue {
         self.hurry(&mut state);
         let now = (state.added, state.pending());
         if state.pending() > 0 && now != state.copied {
-            let (service, entries) = (self.transport.service(), Vec::from_iter(state.entries()));
+            let service = self.transport.service();
+            let entries = Vec::from_iter(state.entries());
             let files = self
                 .spool
                 .write(service.as_deref(), Shelf::Waiting, &entries)?;
@@ -438,7 +439,8 @@ impl Queue {
 /// No caller is left to take an error.
 impl Drop for Queue {
     fn drop(&mut self) {
-        let (state, service) = (self.state.get_mut(), self.transport.service());
+        let state = self.state.get_mut();
+        let service = self.transport.service();
         let kept = state.refused.iter().filter(|it| it.may_pass_later());
         let kept = Vec::from_iter(kept.map(|refusal| &refusal.entry));
         if !kept.is_empty()

@@ -83,7 +83,8 @@ impl ReadingPages {
         &mut self,
     ) -> Result<Option<Vec<ListedReading>>, ReadError<Vec<ListedReading>>> {
         while !self.is_done {
-            let (route, cursor) = (Route::readings(&self.tenant)?, self.cursor.as_deref());
+            let route = Route::readings(&self.tenant)?;
+            let cursor = self.cursor.as_deref();
             let query = self.params.query(cursor)?;
             let concern = Concern::Readings(&self.tenant);
             let answer = self.client.read(concern, &route.target, query).await?;

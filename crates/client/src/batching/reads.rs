@@ -80,7 +80,8 @@ impl Client {
     }
 
     async fn read_counts(&self, tenants: &[String]) -> Result<Vec<Count>, ReadError<Vec<Count>>> {
-        let (mut counts, mut is_exact) = (Vec::new(), true);
+        let mut counts = Vec::new();
+        let mut is_exact = true;
         for some in requests(tenants) {
             let query = some
                 .iter()
@@ -216,7 +217,8 @@ impl Client {
         tokens: &[String],
         strong: bool,
     ) -> Result<Value, ClientError> {
-        let (transport, mut query) = (&self.queue.transport, query.clone());
+        let transport = &self.queue.transport;
+        let mut query = query.clone();
         query.extend(tokens.iter().map(|token| ("after", token.clone())));
         if strong {
             query.retain(|(name, _)| *name != "consistency");

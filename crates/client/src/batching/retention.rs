@@ -39,7 +39,8 @@ impl Client {
     pub async fn expire(&self, before: &str, tz: Option<&str>) -> Result<String, ClientError> {
         self.queue.drain().await?;
         let transport = &self.queue.transport;
-        let (timeout, held) = (transport.options.timeout, transport.session.lock().held());
+        let timeout = transport.options.timeout;
+        let held = transport.session.lock().held();
         let query = [("before", Some(before)), ("tz", tz)];
         let asked = transport.request(PATH, |http, url| {
             held.add_to(http.post(url).query(&query)).timeout(timeout)

@@ -81,7 +81,8 @@ impl Drop for Sender {
             )),
         }
         self.queue.lose_sender();
-        let (saved, pending) = (self.queue.save(), self.queue.state.lock().pending());
+        let saved = self.queue.save();
+        let pending = self.queue.state.lock().pending();
         match saved {
             Ok(None) => {}
             Ok(Some(folder)) => log(format_args!(

@@ -148,7 +148,8 @@ impl Attempts<'_> {
         body: Bytes,
         deadline: Duration,
     ) -> Result<Decision, ClientError> {
-        let (transport, begun) = (self.transport, Instant::now());
+        let transport = self.transport;
+        let begun = Instant::now();
         let left = || deadline.saturating_sub(begun.elapsed());
         let mut retries = transport.retries();
         let mut delay = retries.choose(begun)?;
@@ -202,7 +203,8 @@ impl Attempts<'_> {
         self.may_count |= answer.status.is_server_error() || may_count(&answer);
         let decision = decode(&answer)?;
         if let Decision::Admitted(admission) = &decision {
-            let (token, after) = (admission.token.clone(), admission.after.clone());
+            let token = admission.token.clone();
+            let after = admission.after.clone();
             session.lock().record(&held, token, after);
         }
         Ok(decision)

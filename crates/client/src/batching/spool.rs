@@ -128,10 +128,8 @@ impl Spool {
     fn may_deliver(&self, folder: &Path) -> bool {
         let has_urls = || urls_of(folder).is_some_and(|urls| urls == self.urls);
         let hash = folder.file_stem().unwrap_or_default();
-        let (is_keyless, has_id) = (
-            hash == self.keyless_name.as_str(),
-            folder.extension().is_some(),
-        );
+        let is_keyless = hash == self.keyless_name.as_str();
+        let has_id = folder.extension().is_some();
         if folder.ends_with(&self.own_name) || (is_keyless && has_id) {
             return has_urls() || spool_files::is_unbound(folder);
         }

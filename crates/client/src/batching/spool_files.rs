@@ -165,7 +165,8 @@ pub(super) struct Taken {
 impl Taken {
     pub(super) fn delete(&self) -> io::Result<()> {
         if self.damaged > 0 {
-            let (damaged, path) = (self.damaged, self.path.display());
+            let damaged = self.damaged;
+            let path = self.path.display();
             log(format_args!(
                 "skipped {damaged} damaged record(s) in {path}"
             ));

@@ -100,7 +100,8 @@ impl Client {
         let route = Route::erase(tenant)?;
         self.queue.drain().await?;
         let transport = &self.queue.transport;
-        let (timeout, held) = (transport.options.timeout, transport.session.lock().held());
+        let timeout = transport.options.timeout;
+        let held = transport.session.lock().held();
         let asked = transport.request(&route.target, |http, url| {
             held.add_to(http.delete(url)).timeout(timeout)
         });

@@ -72,7 +72,8 @@ async fn assert_counted(client: &Client) {
 
 #[tokio::test]
 async fn an_outage_loses_nothing_and_a_full_queue_refuses_only_the_new_item() {
-    let (mut node, home) = (start(), TempDir::new().expect("made"));
+    let mut node = start();
+    let home = TempDir::new().expect("made");
     let client = client(&node, home.path(), 3);
     node.kill();
     add_all(&client).await;
@@ -105,7 +106,8 @@ async fn an_outage_loses_nothing_and_a_full_queue_refuses_only_the_new_item() {
 
 #[test]
 fn the_end_of_the_runtime_delivers_even_for_a_client_that_is_never_dropped() {
-    let (node, home) = (start(), TempDir::new().expect("made"));
+    let node = start();
+    let home = TempDir::new().expect("made");
     let client = client(&node, home.path(), 10);
     runtime().block_on(add_all(&client));
     runtime().block_on(assert_counted(&client));
@@ -116,12 +118,11 @@ fn the_end_of_the_runtime_delivers_even_for_a_client_that_is_never_dropped() {
 fn the_next_client_delivers_what_was_left_in_an_outage() {
     // A program that exits at once drops its client, but not its runtime.
     for exits in [false, true] {
-        let (mut node, home) = (start(), TempDir::new().expect("made"));
+        let mut node = start();
+        let home = TempDir::new().expect("made");
         node.kill();
-        let (first, frozen) = (
-            client(&node, home.path(), 10),
-            Builder::new_current_thread().enable_all().build(),
-        );
+        let first = client(&node, home.path(), 10);
+        let frozen = Builder::new_current_thread().enable_all().build();
         let frozen = frozen.expect("a runtime");
         frozen.block_on(add_all(&first));
         drop(first);
@@ -138,7 +139,8 @@ fn the_next_client_delivers_what_was_left_in_an_outage() {
 
 #[tokio::test]
 async fn only_a_flush_reports_a_conflict_and_only_once() {
-    let (node, home) = (start(), TempDir::new().expect("made"));
+    let node = start();
+    let home = TempDir::new().expect("made");
     let client = client(&node, home.path(), 10);
     for (reading, expected) in [
         (tokens("a", 100, 0), None),

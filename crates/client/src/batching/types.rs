@@ -211,7 +211,8 @@ impl Serialize for Entry {
 
 impl Entry {
     pub(super) fn of_reading(reading: Reading) -> Self {
-        let (reading, is_retry) = (Box::new(reading), false);
+        let reading = Box::new(reading);
+        let is_retry = false;
         Self::Reading { reading, is_retry }
     }
 
@@ -296,7 +297,8 @@ pub struct DeliveryError {
 
 impl DeliveryError {
     pub(super) fn new(kind: DeliveryErrorKind, failures: impl Into<Arc<[Failure]>>) -> Self {
-        let (failures, conflicts) = (failures.into(), Arc::default());
+        let failures = failures.into();
+        let conflicts = Arc::default();
         Self {
             kind,
             failures,

@@ -165,8 +165,10 @@ impl Arrivals {
     }
 
     async fn judge(&self, stores: &[Arriving]) -> Result<MergeHarm, String> {
-        let (mut heard, mut harm) = (Heard::new(), MergeHarm::default());
-        let (mut judged, mut judged_horizon) = (ErasedTenants::default(), Horizon::NONE);
+        let mut heard = Heard::new();
+        let mut harm = MergeHarm::default();
+        let mut judged = ErasedTenants::default();
+        let mut judged_horizon = Horizon::NONE;
         self.survey(&mut heard, stores.iter().map(|store| store.part).collect())
             .await?;
         for store in stores {
@@ -439,7 +441,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_mark_is_harmless_if_any_complete_counter_has_it() {
-        let (tenant, partitioning) = (TenantName::new("t").expect("valid"), Partitioning::SINGLE);
+        let tenant = TenantName::new("t").expect("valid");
+        let partitioning = Partitioning::SINGLE;
         let holding = |items: TenantItems| -> Witness {
             let mut store = MemoryStore::default();
             let inserted = store.insert_all(&[items], None);

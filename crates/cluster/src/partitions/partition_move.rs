@@ -137,11 +137,9 @@ mod tests {
             let moving = PartitionMove::new(name("a"), successors);
             moving.why_needed(&heard_nodes.collect(), now).is_none()
         };
-        let (b, c, next) = (
-            counter("b", true),
-            counter("c", true),
-            coordinator(&["b", "c"]),
-        );
+        let b = counter("b", true);
+        let c = counter("c", true);
+        let next = coordinator(&["b", "c"]);
         let all = [b.clone(), c.clone(), next.clone()];
         assert!(moved(&all, 1));
         assert!(!moved(&all, 60), "they are silent");

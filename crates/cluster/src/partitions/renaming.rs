@@ -116,7 +116,8 @@ mod tests {
             former: Vec::new(),
             layout: None,
         };
-        let (next, now) = ([b, c], Instant::now());
+        let next = [b, c];
+        let now = Instant::now();
         let with_c = |complete| {
             let announcement = Arc::new(Announcement {
                 role: Role::Counter,

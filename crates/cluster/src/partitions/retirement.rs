@@ -318,7 +318,8 @@ mod tests {
             amqp: AmqpOptions::new(Vec::new()),
             parts: (parts, 0),
         };
-        let (replica, moved) = (heard("b", start), former.moved());
+        let replica = heard("b", start);
+        let moved = former.moved();
         let mut retirement = Retirement {
             replica,
             former,

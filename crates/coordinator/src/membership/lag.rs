@@ -159,7 +159,8 @@ mod tests {
 
     #[test]
     fn a_counter_lags_by_the_age_of_the_oldest_own_batch_that_it_lacks() {
-        let (mut own, start) = (OwnBatches::default(), Instant::now());
+        let mut own = OwnBatches::default();
+        let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         for (seconds, confirmed) in [(0, 10), (1, 20), (2, 20)] {
             own.note(Epoch(1), confirmed, after(seconds));
@@ -209,7 +210,8 @@ mod tests {
     /// The lag in seconds after each of `samples`, which are a second apart and have the applied
     /// batches and the length of the queue.
     fn lags_s(samples: impl Iterator<Item = (u64, u64)>) -> Vec<u64> {
-        let (start, mut clock) = (Instant::now(), LagClock::default());
+        let start = Instant::now();
+        let mut clock = LagClock::default();
         let lags = samples.zip(0..).map(|((applied, messages), second)| {
             let now = start + Duration::from_secs(second);
             let waits_since = (messages > 0).then_some(start);
@@ -240,7 +242,8 @@ mod tests {
         let mut clock = LagClock::default();
         let lags = [0, 59_999, 60_000, 90_000, 5_000, 4_999, 0, 59_999];
         let changes = lags.map(|lag_ms| clock.change(lag_ms));
-        let (behind, caught_up) = (Some(LagChange::FellBehind), Some(LagChange::CaughtUp));
+        let behind = Some(LagChange::FellBehind);
+        let caught_up = Some(LagChange::CaughtUp);
         let expected = [None, None, behind, None, None, caught_up, None, None];
         assert_eq!(changes, expected);
     }

@@ -177,11 +177,10 @@ impl Members {
     /// coordinator that missed the move, and has since been forgotten, published nothing to the new
     /// counters.
     pub(crate) fn includes_senior_replica(&self, counters: &BTreeSet<&str>) -> bool {
-        let (members, former) = (self.member_set(), self.former.lock());
-        let (named, all) = (
-            members.configured.len(),
-            members.configured.iter().chain(&*former),
-        );
+        let members = self.member_set();
+        let former = self.former.lock();
+        let named = members.configured.len();
+        let all = members.configured.iter().chain(&*former);
         let is_senior = |name: &&str| is_senior_replica(name, all.clone(), named);
         counters.iter().any(is_senior)
     }

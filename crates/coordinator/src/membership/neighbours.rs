@@ -220,7 +220,8 @@ mod tests {
 
     #[test]
     fn a_coordinator_is_gone_a_minute_after_its_last_word() {
-        let (clock, mut neighbours) = (clock(), Neighbours::default());
+        let clock = clock();
+        let mut neighbours = Neighbours::default();
         let other = [appends(OTHER, clock.at(100))];
         clock.hear(&mut neighbours, 0, 100, &other);
         assert_eq!(neighbours.may_come(OTHER), announced(OTHER));
@@ -245,7 +246,8 @@ mod tests {
     /// A coordinator that has just started has not seen any other node yet.
     #[test]
     fn who_has_not_listened_for_a_minute_takes_nobody_for_gone() {
-        let (clock, mut neighbours) = (clock(), Neighbours::default());
+        let clock = clock();
+        let mut neighbours = Neighbours::default();
         let deaf = Neighbours::default().may_come(OTHER);
         assert_eq!(
             deaf,
@@ -267,7 +269,8 @@ mod tests {
     /// other nodes were not silent, but could not be heard.
     #[test]
     fn nobody_is_silent_while_nobody_listens() {
-        let (clock, mut neighbours) = (clock(), Neighbours::default());
+        let clock = clock();
+        let mut neighbours = Neighbours::default();
         let other = [appends(OTHER, clock.at(50))];
         clock.hear(&mut neighbours, 0, 50, &other);
         clock.hear(&mut neighbours, 300, 300, &other);

@@ -22,7 +22,8 @@ const BARRIER_WAIT: Duration = Duration::from_secs(5);
 impl Members {
     /// Fetches the erased tenants of each counter whose last answer had an unknown digest.
     pub(crate) async fn learn_erased(&self) {
-        let (members, known) = (self.member_set(), Arc::clone(&self.erased.lock()));
+        let members = self.member_set();
+        let known = Arc::clone(&self.erased.lock());
         for member in members.iter() {
             if known.lacks_some_of(member) {
                 // Boxed, so that this rare path does not enlarge the future of a read.
@@ -36,7 +37,8 @@ impl Members {
 
     /// The digest of the erased tenants of each counter that answers.
     pub(crate) async fn erased_digests(&self) -> Vec<u64> {
-        let (members, nothing) = (self.member_set(), &ReadRequirement::default());
+        let members = self.member_set();
+        let nothing = &ReadRequirement::default();
         let asked = Vec::from_iter(
             members
                 .iter()
@@ -54,7 +56,8 @@ impl Members {
 
     /// The tenants whose mark any counter lists.
     pub(crate) async fn marks(&self) -> ErasedTenants {
-        let (members, mut marks) = (self.member_set(), ErasedTenants::default());
+        let members = self.member_set();
+        let mut marks = ErasedTenants::default();
         for member in members.iter() {
             let listed = tokio::time::timeout(LIST_TIMEOUT, erased_tenants(&*member.replica));
             if let Ok(Ok(listed)) = listed.await {
@@ -87,7 +90,8 @@ impl Members {
             cold: ColdEpochs::Omitted,
             ..ReadRequirement::default()
         };
-        let (members, requirement) = (&members, &requirement);
+        let members = &members;
+        let requirement = &requirement;
         let names = Vec::from_iter(members.names().into_iter().map(str::to_owned));
         let asked = names.into_iter().map(|name| async move {
             let member = members.iter().find(|member| member.name == name);

@@ -145,7 +145,8 @@ impl QueuePlacement {
 
     /// The queue has fewer members than it could have. `risk` precedes the members' names.
     fn members_warning(&self, risk: &str) -> Option<String> {
-        let (members, nodes) = (self.members.len(), self.nodes.len());
+        let members = self.members.len();
+        let nodes = self.nodes.len();
         let wanted = nodes.min(MEMBERS_WANTED);
         if members >= wanted {
             return None;
@@ -291,7 +292,8 @@ mod tests {
 
     #[test]
     fn a_policy_that_drops_messages_is_a_warning_that_hides_no_other() {
-        let (one, two) = (["r@a"], ["r@a", "r@b"]);
+        let one = ["r@a"];
+        let two = ["r@a", "r@b"];
         let limited = QueuePlacement {
             harmful_settings: vec!["max-length".to_owned()],
             ..placement(&one, &one, &two, &two)

@@ -186,7 +186,8 @@ mod tests {
 
     #[test]
     fn the_longest_wait_follows_the_size_and_leaves_time_for_the_append() {
-        let (ms, timeout) = (Duration::from_millis, Duration::from_secs(10));
+        let ms = Duration::from_millis;
+        let timeout = Duration::from_secs(10);
         assert_eq!(wait_max(2_048, timeout), ms(125));
         assert_eq!(wait_max(12 << 20, timeout), WAIT_MAX);
         assert_eq!(wait_max(12 << 20, ms(300)), ms(100));
@@ -194,7 +195,8 @@ mod tests {
 
     #[test]
     fn posts_pass_as_they_are_due_until_the_window_is_full() {
-        let (mut backlog, now) = (Backlog::new(), Instant::now());
+        let mut backlog = Backlog::new();
+        let now = Instant::now();
         backlog.pass(WINDOW_BYTES);
         assert!(backlog.note_appended(WINDOW_BYTES, || ()));
         let after = |seconds| now + Duration::from_secs(seconds);
@@ -210,7 +212,8 @@ mod tests {
 
     #[test]
     fn priority_orders_posts_before_their_due_time_does() {
-        let (mut backlog, now) = (Backlog::<(), _>::new(), Instant::now());
+        let mut backlog = Backlog::<(), _>::new();
+        let now = Instant::now();
         let after_days = |days: u64| now + Duration::from_secs(days * 86_400);
         backlog.hold(1, Priority::Normal, now, "normal");
         backlog.hold(1, Priority::First, after_days(2), "first, due later");
@@ -243,7 +246,8 @@ mod tests {
         #[test]
         fn whoever_waits_has_something_to_wait_for(steps in prop::collection::vec(step(), 0..300)) {
             let mut backlog = Backlog::new();
-            let (mut keys, mut appending) = (Vec::new(), VecDeque::new());
+            let mut keys = Vec::new();
+            let mut appending = VecDeque::new();
             for step in steps {
                 match step {
                     Step::Arrive(bytes) if backlog.has_room() => {

@@ -69,7 +69,8 @@ pub(super) async fn probe(
     let consuming = members.iter().filter(|member| !member.is_halted());
     let ask = async |member| (member, coverage(part, member, sequence).await);
     let mut asked: FuturesUnordered<_> = consuming.map(ask).collect();
-    let (mut applied, mut working) = (BTreeSet::new(), BTreeSet::new());
+    let mut applied = BTreeSet::new();
+    let mut working = BTreeSet::new();
     while let Some((member, coverage)) = asked.next().await {
         let (name, Some(coverage)) = (member.name.as_str(), coverage) else {
             continue;
@@ -92,7 +93,8 @@ pub(super) async fn probe(
 async fn coverage(part: &Coordinator, member: &Member, sequence: Sequence) -> Option<Coverage> {
     let mut batches = Requirement::default();
     batches.add(part.inner.writer.epoch, sequence);
-    let (reader, nothing) = (&part.inner.reader, CountsQuery(Arc::new([])));
+    let reader = &part.inner.reader;
+    let nothing = CountsQuery(Arc::new([]));
     let ask = async |wait| {
         let requirement = ReadRequirement {
             batches: batches.clone(),

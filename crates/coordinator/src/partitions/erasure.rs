@@ -271,7 +271,8 @@ impl PartitionedCoordinator {
         self.write_mark(tenant).await?;
         // Now every partition has the mark, and none has dropped it.
         self.erased.reopenings.fetch_add(1, Ordering::SeqCst);
-        let (mut request, mut problem) = (ErasureRequest::Reopen(tenant.clone()), None);
+        let mut request = ErasureRequest::Reopen(tenant.clone());
+        let mut problem = None;
         loop {
             let counters = self.ask_all(&request).await;
             let mut all = counters.iter().map(|counter| &counter.progress);
@@ -322,7 +323,8 @@ impl PartitionedCoordinator {
             completed => Ok(completed?),
         };
         let begun = self.parts.iter().map(async |part| {
-            let (writer, members) = (&part.inner.writer, &part.inner.members);
+            let writer = &part.inner.writer;
+            let members = &part.inner.members;
             let limit = writer.options.accept_timeout;
             let barrier = tokio::time::timeout(limit, writer.append_barrier()).await;
             let barrier = barrier.unwrap_or(Err(WriteError::TimedOut))?;

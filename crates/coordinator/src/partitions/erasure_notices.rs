@@ -32,7 +32,8 @@ impl PartitionedCoordinator {
         tenant: TenantName,
         notifier: &dyn ErasureNotifier,
     ) -> Result<(), EraseError> {
-        let (notice, mut told) = (ErasureNotice { tenant }, BTreeSet::new());
+        let notice = ErasureNotice { tenant };
+        let mut told = BTreeSet::new();
         let deadline = Instant::now() + NOTICES_TIMEOUT;
         while let Err(why) = self.tell_others(&notice, notifier, &mut told).await {
             if Instant::now() >= deadline {

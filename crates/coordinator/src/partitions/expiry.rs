@@ -31,7 +31,8 @@ fn horizon_query() -> MeterQuery {
 /// not do: it also shows the horizon of a restored store that the cluster has refused.
 async fn horizon_of(part: &Coordinator) -> Option<Horizon> {
     let members = part.inner.members.member_set();
-    let (query, nothing) = (horizon_query(), ReadRequirement::default());
+    let query = horizon_query();
+    let nothing = ReadRequirement::default();
     let asked = Vec::from_iter(members.iter().map(|member| {
         tokio::time::timeout(HORIZON_TIMEOUT, query.ask(&*member.replica, &nothing))
     }));

@@ -39,13 +39,15 @@ impl PartitionedCoordinator {
         let parts = off_workers_if(is_long, || self.admit_in_parts(submitter, items));
         let mut parts = parts.inspect_err(count_rejected)?.into_iter();
         let paced_until = Instant::now() + WAIT_MAX;
-        let (mut earlier, reopenings) = (None, self.reopenings());
+        let mut earlier = None;
+        let reopenings = self.reopenings();
         loop {
             // An erasure and a reopening would leave a tenant with only the later parts.
             if earlier.is_some() && self.reopenings() != reopenings {
                 return Err(WriteError::PartlyRejected).inspect_err(count_rejected);
             }
-            let (part, is_last) = (parts.next().unwrap_or_default(), parts.len() == 0);
+            let part = parts.next().unwrap_or_default();
+            let is_last = parts.len() == 0;
             let appended = if let Some(pacer) = pacer {
                 let mut paced = pacer.paced_groups(part.iter().flat_map(|it| it.items.iter()));
                 // After any part but the last, even a wait for the answer holds the post's memory.
@@ -88,7 +90,8 @@ impl PartitionedCoordinator {
             let items = std::mem::take(&mut share.items);
             let mut cut = items.cut(gathered_bytes, bytes_max, parts_max);
             parts.resize_with(parts.len().max(cut.len()), Part::new);
-            let (last, bytes_each) = (cut.len() - 1, share.ticket.bytes() / cut.len());
+            let last = cut.len() - 1;
+            let bytes_each = share.ticket.bytes() / cut.len();
             let bytes_each = if has_readings { 0 } else { bytes_each };
             share.items = cut.remove(last);
             for (part, items) in parts.iter_mut().zip(cut) {

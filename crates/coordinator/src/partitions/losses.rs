@@ -70,7 +70,8 @@ impl PartitionedCoordinator {
             return Err(AcceptLossError::NotInPlan);
         }
         let named = self.each().map(|(partition, part)| {
-            let (losses, counters) = (lost_in(partition, losses), held_by(part, counters));
+            let losses = lost_in(partition, losses);
+            let counters = held_by(part, counters);
             (part, losses, counters)
         });
         let named = named.filter(|(_, losses, counters)| losses.len() + counters.len() > 0);

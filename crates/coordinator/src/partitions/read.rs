@@ -127,7 +127,8 @@ impl PartitionedCoordinator {
         query: &Q,
         mut options: ReadOptions,
     ) -> Result<Read<Q::Value>, ReadError> {
-        let (mut sum, mut missing) = (None, Vec::new());
+        let mut sum = None;
+        let mut missing = Vec::new();
         for partition in self.partitioning.all() {
             let (_, read) = self.read_partition(partition, query, &options).await?;
             let waits = options.consistency != Consistency::Eventual;
@@ -185,7 +186,9 @@ pub(super) fn combined<Q: Query>(
     query: &Q,
     reads: Vec<(Partition, Option<Read<Q::Value>>)>,
 ) -> Result<Read<Q::Value>, ReadError> {
-    let (mut answers, mut exact, mut missing) = (Vec::new(), true, Vec::new());
+    let mut answers = Vec::new();
+    let mut exact = true;
+    let mut missing = Vec::new();
     for (partition, read) in reads {
         match read {
             Some(read) => {

@@ -174,7 +174,8 @@ mod tests {
 
     #[test]
     fn only_so_many_reads_follow_others() {
-        let (rounds, tenants) = (Rounds::new(), [TenantName::new("t").expect("valid")]);
+        let rounds = Rounds::new();
+        let tenants = [TenantName::new("t").expect("valid")];
         let options = ReadOptions::new(Consistency::Session, Duration::ZERO);
         // The second pass checks that finished reads release their permits.
         for _ in 0..2 {

@@ -47,7 +47,8 @@ fn each_partition_finds_its_part_of_a_token() {
 
 #[test]
 fn a_post_is_rejected_only_if_every_partition_rejects_it() {
-    let (full, lost) = (Err(WriteError::DiskFull), Err(WriteError::LogEnded));
+    let full = Err(WriteError::DiskFull);
+    let lost = Err(WriteError::LogEnded);
     assert_eq!(outcome(&[full.clone(), full.clone()]), full);
     let partly = outcome(&[full.clone(), receipt(1, 1, None)]);
     assert_eq!(partly, Err(WriteError::PartlyRejected));
@@ -104,7 +105,8 @@ proptest! {
         for (name, count) in partitions.iter().flatten() {
             *expected.entry(name.clone()).or_default() += count;
         }
-        let (mut listed, mut after) = (Vec::new(), None);
+        let mut listed = Vec::new();
+        let mut after = None;
         loop {
             let range = TenantRange { prefix: String::new(), after: after.clone(), limit };
             let pages = partitions.iter().map(|tenants| page(tenants, &range)).collect();

@@ -190,8 +190,10 @@ pub(super) fn combined(
     epoch: Epoch,
     written: Vec<(Partition, Result<Receipt, WriteError>)>,
 ) -> Result<Receipt, WriteError> {
-    let (all, mut rejected) = (written.len(), Vec::new());
-    let (mut sequences, mut new) = (TokenEntries::new(), Some(0));
+    let all = written.len();
+    let mut rejected = Vec::new();
+    let mut sequences = TokenEntries::new();
+    let mut new = Some(0);
     let mut misses = Vec::new();
     for (partition, outcome) in written {
         match outcome {

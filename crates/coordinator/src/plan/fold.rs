@@ -184,7 +184,8 @@ impl Fold for Total {
     }
 
     fn add(&mut self, page: MeterPage) -> Result<(), PlanError> {
-        let (aggregate, groups_max) = (self.aggregate, self.rows_max());
+        let aggregate = self.aggregate;
+        let groups_max = self.rows_max();
         let add = |sums: &mut [Cell], cells: &[Cell]| {
             for (sum, cell) in sums.iter_mut().zip(cells) {
                 *sum = aggregate.merge(*sum, *cell);
@@ -304,7 +305,8 @@ mod tests {
             amounts in btree_map(("[a-d]", "[a-f]?"), -3..3_i64, 1..20),
             (top, size) in (proptest::option::of(1..9_usize), 1..8_usize),
         ) {
-            let (mut tenants, mut groups) = (BTreeMap::new(), BTreeMap::new());
+            let mut tenants = BTreeMap::new();
+            let mut groups = BTreeMap::new();
             for ((tenant, group), amount) in amounts.clone() {
                 *tenants.entry(tenant).or_insert(0_i64) += amount;
                 *groups.entry(group).or_insert(0_i64) += amount;

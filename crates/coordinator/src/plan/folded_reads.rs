@@ -88,7 +88,9 @@ impl Planner<'_> {
         next.top = fold.top_groups().filter(|_| is_whole);
         let rows = fold.rows_max();
         let memory = self.reserve_rows(&next, rows, &mut options).await?;
-        let (mut exact, mut missing, mut unknown) = (true, BTreeSet::new(), Vec::new());
+        let mut exact = true;
+        let mut missing = BTreeSet::new();
+        let mut unknown = Vec::new();
         loop {
             let mut held = self.page(&next, options.clone()).await?;
             held.stop_waiting_if_late(&mut options);

@@ -83,7 +83,8 @@ impl Planner<'_> {
         let mut held = self.shrunk_page(asked, &mut options).await?;
         if let Some(tenant) = held.read.value.page.too_large.take() {
             held.stop_waiting_if_late(&mut options);
-            let (exact, missing) = (held.read.exact, std::mem::take(&mut held.read.missing));
+            let exact = held.read.exact;
+            let missing = std::mem::take(&mut held.read.missing);
             drop(held);
             // Boxed, because it is rare.
             held = Box::pin(self.large_tenant(asked, tenant, options)).await?;
@@ -200,10 +201,8 @@ impl Planner<'_> {
         options: &mut ReadOptions,
     ) -> Result<Option<MemoryPermit>, ReadError> {
         let (_, group) = row_bytes(asked);
-        let (query, bytes) = (
-            self.query(asked.clone().into()),
-            rows * group * FURTHER_COPIES,
-        );
+        let query = self.query(asked.clone().into());
+        let bytes = rows * group * FURTHER_COPIES;
         self.reserve(&query, Lane::FoldMemory, bytes, options).await
     }
 }

@@ -28,7 +28,8 @@ impl Planner<'_> {
         least: Option<Decimal>,
         options: ReadOptions,
     ) -> Result<Reserved<MeterAnswer>, PlanError> {
-        let (mut next, deadline) = (asked.clone(), Instant::now() + SEARCH_TIME_MAX);
+        let mut next = asked.clone();
+        let deadline = Instant::now() + SEARCH_TIME_MAX;
         if least.is_some() {
             next.limits = (PAGE_TENANTS_MAX, next.limits.1.max(PAGE_TENANTS_MAX));
         }

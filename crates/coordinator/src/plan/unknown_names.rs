@@ -80,7 +80,8 @@ fn is_long(asked: &MeterPageQuery, names: &Names) -> bool {
 /// Builds a warning for each unknown name. If there is no known name to suggest, warns only if the
 /// unknown name excludes readings.
 fn warnings_by(asked: &MeterPageQuery, names: &Names) -> Vec<String> {
-    let (meter, mut steps) = (&asked.meter, 0_usize);
+    let meter = &asked.meter;
+    let mut steps = 0_usize;
     let mut may_compare = |name: &String, known_weight: usize| {
         steps = steps.saturating_add(weight([name]).saturating_mul(known_weight));
         steps <= STEPS_MAX
@@ -100,7 +101,8 @@ fn warnings_by(asked: &MeterPageQuery, names: &Names) -> Vec<String> {
                 .get(name)
                 .is_some_and(|texts| !texts.contains(""))
     };
-    let (mut unknown, known) = (dimensions_of(asked), weight(dimensions));
+    let mut unknown = dimensions_of(asked);
+    let known = weight(dimensions);
     unknown.retain(|name| !dimensions.contains(*name) && (known > 0 || excludes_readings(name)));
     let warning = |name: &String| {
         let lack = format!("No selected tenant has the dimension {name:?} in the meter {meter:?}.");
@@ -132,7 +134,8 @@ impl Planner<'_> {
         let Ok(Read { value, missing, .. }) = self.ask(question, options).await else {
             return Vec::new();
         };
-        let (names, are_all) = (value.names, missing.is_empty() && !value.has_more_names);
+        let names = value.names;
+        let are_all = missing.is_empty() && !value.has_more_names;
         // The closure also frees the names.
         off_workers_if(is_long(asked, &names), move || {
             if are_all {

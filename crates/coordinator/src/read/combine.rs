@@ -57,7 +57,8 @@ impl<T> Selection<T> {
         }
         let each = self.answers.iter();
         let most = each.map(|answer| answer.coverage.taken_back).max();
-        let (mut chosen, mut others) = (Vec::new(), Vec::new());
+        let mut chosen = Vec::new();
+        let mut others = Vec::new();
         for (at, Answer { coverage, value }) in self.answers.into_iter().enumerate() {
             let has_most = Some(coverage.taken_back) == most;
             if self.winner.map_or(has_most, |winner| at == winner) {

@@ -153,7 +153,8 @@ impl Reader {
     /// - learn that a counter which never answers first covers the floor, so that reads need not
     ///   carry the floor.
     pub(crate) async fn poll_counters(&self, timeout: Duration) {
-        let (epoch, confirmed) = (self.writer.epoch, self.writer.batcher.confirmed());
+        let epoch = self.writer.epoch;
+        let confirmed = self.writer.batcher.confirmed();
         (self.members.own_batches.lock()).note(epoch, confirmed, Instant::now());
         let members = self.members.member_set();
         let floor = self.session.floor();
@@ -185,10 +186,8 @@ impl Reader {
     pub(super) fn check_for_clone(&self, coverage: &Coverage) {
         let own = coverage.covered.get(self.writer.epoch);
         // Read after the answer arrived: what a counter holds was submitted before that.
-        let (seen, handed) = (
-            own.map_or(0, |own| own.last()),
-            self.writer.batcher.submitted(),
-        );
+        let seen = own.map_or(0, |own| own.last());
+        let handed = self.writer.batcher.submitted();
         if seen > handed {
             self.writer.shutdown.fail(Fatal::Cloned { seen, handed });
         }

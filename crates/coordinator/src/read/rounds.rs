@@ -91,9 +91,11 @@ impl Rounds {
 }
 
 async fn run(reader: Weak<Reader>, mut requests: mpsc::Receiver<Request>) -> Ended {
-    let (mut running, mut next_at) = (FuturesUnordered::new(), Instant::now());
+    let mut running = FuturesUnordered::new();
+    let mut next_at = Instant::now();
     loop {
-        let (mut waiting, is_idle) = (Vec::new(), running.is_empty());
+        let mut waiting = Vec::new();
+        let is_idle = running.is_empty();
         let gathered = async {
             if !is_idle {
                 sleep_until(next_at).await;
@@ -111,7 +113,8 @@ async fn run(reader: Weak<Reader>, mut requests: mpsc::Receiver<Request>) -> End
         };
         next_at = Instant::now() + GATHERING_MAX;
         running.push(async move {
-            let (began, rounds) = (Instant::now(), &reader.rounds);
+            let began = Instant::now();
+            let rounds = &reader.rounds;
             let has_passed = reader.round(deadline).await.is_ok();
             if has_passed {
                 let latest = &mut rounds.solitude.lock().round_began;

@@ -39,7 +39,8 @@ impl Reader {
     ) -> Result<Selection<Q::Value>, ReadError> {
         let deadline = deadlines.coverage;
         let probe = async || {
-            let (nothing, requirement) = (CountsQuery(Arc::new([])), until(deadline, requirement));
+            let nothing = CountsQuery(Arc::new([]));
+            let requirement = until(deadline, requirement);
             let ask = |member| self.ask(member, &nothing, &requirement, floor, deadline);
             // As a side effect, the probe makes a covering counter the preferred counter.
             Box::pin(self.hedged_query(members, HEDGE_DELAY, deadlines.answer, ask)).await
@@ -109,7 +110,8 @@ impl Reader {
             answer
         };
         let left = deadline.saturating_duration_since(Instant::now());
-        let (delay, deadline) = (left + Q::WORK_TIME_MAX, deadline + Q::WORK_TIME_MAX);
+        let delay = left + Q::WORK_TIME_MAX;
+        let deadline = deadline + Q::WORK_TIME_MAX;
         self.hedged_query(members, delay, deadline, ask).await
     }
 }

@@ -164,7 +164,8 @@ mod tests {
 
     #[tokio::test]
     async fn pages_get_free_memory_at_once_even_beside_a_fold() {
-        let (reads, share) = (Shares::default(), |key: &str| Share::Key(key.into()));
+        let reads = Shares::default();
+        let share = |key: &str| Share::Key(key.into());
         let mut options = ReadOptions::new(Consistency::Session, Duration::ZERO);
         let fold = reads
             .reserve((share("a"), Lane::FoldMemory), usize::MAX, &mut options)
@@ -180,7 +181,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_read_leaves_the_queue_when_its_caller_has_no_more_patience() {
-        let (reads, second) = (Shares::default(), Duration::from_secs(1));
+        let reads = Shares::default();
+        let second = Duration::from_secs(1);
         let _all = reads.try_reserve(Share::Listing, usize::MAX).expect("free");
         let (limit, patience) = tokio::sync::watch::channel(None);
         let mut options = ReadOptions::new(Consistency::Session, Duration::ZERO);
@@ -189,7 +191,8 @@ mod tests {
             tokio::time::sleep(5 * second).await;
             limit.send_replace(Some(second));
         };
-        let (began, share) = (Instant::now(), (Share::Listing, Lane::Memory));
+        let began = Instant::now();
+        let share = (Share::Listing, Lane::Memory);
         let (queued, ()) = tokio::join!(reads.reserve(share, 1, &mut options), leave);
         assert_eq!(queued.err(), Some(ReadError::Abandoned));
         assert_eq!(began.elapsed(), 6 * second);
@@ -197,7 +200,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_read_waits_only_for_its_own_share_and_within_its_timeout() {
-        let (reads, second) = (Shares::default(), Duration::from_secs(1));
+        let reads = Shares::default();
+        let second = Duration::from_secs(1);
         let admit_for = async |key: &str, measure| {
             let mut options = ReadOptions::new(Consistency::Session, 5 * second);
             let share = (Share::Key(key.to_owned()), measure);

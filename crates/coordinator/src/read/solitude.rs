@@ -59,7 +59,8 @@ mod tests {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let is_alone = |quiet_since, echo_sent_at, round, now| {
-            let (quiet_since, echo_sent_at) = (at(quiet_since), at(echo_sent_at));
+            let quiet_since = at(quiet_since);
+            let echo_sent_at = at(echo_sent_at);
             let hearing = Some(Hearing {
                 quiet_since,
                 echo_sent_at,
@@ -87,7 +88,8 @@ mod tests {
         ) {
             let start = Instant::now();
             let at = |ms| start + Duration::from_millis(ms);
-            let (confirmed, mut audibility) = (round + batch_after, Audibility::default());
+            let confirmed = round + batch_after;
+            let mut audibility = Audibility::default();
             let mut times = Vec::from_iter(announcements.iter().map(|(sent, up, down)| {
                 (sent + up + down, sent + up, *sent)
             }));

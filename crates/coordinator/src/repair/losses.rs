@@ -192,7 +192,9 @@ fn missing(
 ) -> (Vec<Loss>, BTreeSet<BatchId>, Vec<NotLost>) {
     let mut known = required.clone();
     known.union_with(held);
-    let (mut losses, mut lasts, mut not_lost) = (Vec::new(), BTreeSet::new(), Vec::new());
+    let mut losses = Vec::new();
+    let mut lasts = BTreeSet::new();
+    let mut not_lost = Vec::new();
     for (epoch, sequences) in known.iter() {
         let held = held.get(epoch).cloned().unwrap_or_default();
         let id = BatchId {

@@ -299,7 +299,8 @@ impl Coordinator {
         if !counters.is_empty() {
             self.inner.reader.session.note_held(&held.closed());
         }
-        let (writer, mut last) = (&self.inner.writer, None);
+        let writer = &self.inner.writer;
+        let mut last = None;
         for record in records {
             tracing::warn!(
                 ranges = record.losses.len(),

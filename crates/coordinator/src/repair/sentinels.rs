@@ -82,7 +82,8 @@ impl Sentinels {
         is_last: bool,
         deposit: impl Fn(String, BatchId) -> F,
     ) {
-        let (writer, confirmed) = (&coordinator.inner.writer, coordinator.confirmed());
+        let writer = &coordinator.inner.writer;
+        let confirmed = coordinator.confirmed();
         let last = if confirmed == self.latest.0 {
             self.latest.1
         } else {
@@ -105,7 +106,8 @@ impl Sentinels {
             };
             self.latest = (durable.sequence, durable.sequence - 1);
         }
-        let (epoch, sequence) = (writer.epoch, self.latest.0);
+        let epoch = writer.epoch;
+        let sequence = self.latest.0;
         let id = BatchId { epoch, sequence };
         let stored = join_all(lacking.iter().map(|(name, _)| deposit(name.clone(), id))).await;
         for ((name, held), _) in lacking
@@ -141,7 +143,8 @@ impl Coordinator {
     }
 
     async fn held_by(&self, member: &Member, last: Sequence) -> Sequence {
-        let (epoch, mut batches) = (self.inner.writer.epoch, Requirement::default());
+        let epoch = self.inner.writer.epoch;
+        let mut batches = Requirement::default();
         batches.add(epoch, last);
         let requirement = ReadRequirement {
             batches,
@@ -165,9 +168,11 @@ mod tests {
     /// The seconds of an hour at which a counter gets a sentinel, while a batch arrives each
     /// second.
     fn sent_at(held: impl Fn(u64) -> Sequence) -> Vec<u64> {
-        let (mut sentinels, start) = (Sentinels::default(), Instant::now());
+        let mut sentinels = Sentinels::default();
+        let start = Instant::now();
         let is_sent = |second: &u64| {
-            let (now, last) = (start + Duration::from_secs(*second), 2 * second + 1_001);
+            let now = start + Duration::from_secs(*second);
+            let last = 2 * second + 1_001;
             let is_due = sentinels.is_due("c1", (held(*second), last), Some(now));
             if is_due {
                 sentinels.note_sent("c1", (held(*second), last + 1), now);

@@ -81,13 +81,16 @@ pub(super) async fn gather(
     tenant: &TenantName,
     mut spends: &[&Spend],
 ) -> Result<Gathered, SpendError> {
-    let (mut asked, mut paged, mut before) = (scopes_of(spends), Scopes::new(), State::default());
+    let mut asked = scopes_of(spends);
+    let mut paged = Scopes::new();
+    let mut before = State::default();
     if reader.backend.coordinator().is_partitioned() {
         // Only pages have the values, whose union is the count.
         paged.extend(asked.extract_if(.., |scope| scope.is_distinct()));
     }
     for attempt in 0..ATTEMPTS_MAX {
-        let (mut totals, mut unreadable) = (BTreeMap::new(), Unreadable(BTreeMap::new()));
+        let mut totals = BTreeMap::new();
+        let mut unreadable = Unreadable(BTreeMap::new());
         if !paged.is_empty() {
             let pages = plan_pages(&mut spends, &mut asked, &mut paged);
             // Boxed, so that this rare path does not enlarge the future.
@@ -204,7 +207,8 @@ async fn read_pages(
     tenant: &TenantName,
     reads: Vec<TotalsRead>,
 ) -> (BTreeMap<Arc<Scope>, Decimal>, Unreadable) {
-    let (mut totals, mut unreadable) = (BTreeMap::new(), Unreadable(BTreeMap::new()));
+    let mut totals = BTreeMap::new();
+    let mut unreadable = Unreadable(BTreeMap::new());
     for read in reads {
         let found = match read.page(tenant) {
             Some(asked) => read_exactly(reader, asked.into()).await,

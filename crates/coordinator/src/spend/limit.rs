@@ -51,7 +51,8 @@ impl Limit {
 
     /// Whether this is a cap that the purchases for the balance `other` must not lift.
     fn is_cap_beside(&self, other: &Self, horizon: Horizon) -> bool {
-        let (cap, balance) = (&self.scope, &other.scope);
+        let cap = &self.scope;
+        let balance = &other.scope;
         // Of two sums of the same readings, the greater maximum could otherwise never be reached.
         let is_lifetime_cap = || cap.filter == balance.filter && self.max > other.max;
         cap.measure == LimitMeasure::Sum

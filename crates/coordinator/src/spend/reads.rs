@@ -115,7 +115,8 @@ impl TotalsRead {
         self,
         found: Option<&TenantCells>,
     ) -> impl Iterator<Item = (Arc<Scope>, Decimal)> {
-        let (aggregate, is_grouped) = (self.aggregate(), self.by.is_some());
+        let aggregate = self.aggregate();
+        let is_grouped = self.by.is_some();
         let cells = move |value: &String| -> Option<&[Cell]> {
             let TenantCells {
                 buckets, groups, ..

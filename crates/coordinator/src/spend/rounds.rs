@@ -53,7 +53,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn callers_share_only_a_request_that_began_after_their_call() {
-        let (rounds, start) = (Rounds::new(), Instant::now());
+        let rounds = Rounds::new();
+        let start = Instant::now();
         let request = async || {
             let began_s = start.elapsed().as_secs();
             sleep(Duration::from_secs(10)).await;

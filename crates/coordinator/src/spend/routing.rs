@@ -41,7 +41,8 @@ impl<B: Backend> Spends<B> {
     /// # Errors
     /// [`SpendError`].
     pub async fn route(self: &Arc<Self>, spender: Spender, spend: Spend) -> Outcome {
-        let (began, coordinator) = (Instant::now(), self.backend.coordinator());
+        let began = Instant::now();
+        let coordinator = self.backend.coordinator();
         if let Some(cluster) = &self.cluster
             && cluster.lock.tenure().is_none()
         {
@@ -115,7 +116,8 @@ impl<B: Backend> Spends<B> {
         deadline: Instant,
     ) -> Result<Option<Decided>, SpendError> {
         let lock = &*cluster.lock;
-        let (search_until, mut pause) = (deadline.min(Instant::now() + SEARCH_TIMEOUT), PAUSE_MIN);
+        let search_until = deadline.min(Instant::now() + SEARCH_TIMEOUT);
+        let mut pause = PAUSE_MIN;
         while let (holder, None) = (lock.holder(), lock.tenure()) {
             let mut declined = None;
             if let Some(holder) = holder {

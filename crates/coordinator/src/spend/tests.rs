@@ -134,7 +134,8 @@ fn answer(readings: &Readings, asked: &MeterPageQuery) -> TenantCells {
         _ => LimitMeasure::Sum,
     };
     let cells = |group: Option<(&String, &String)>| {
-        let (mut filter, bounds) = (asked.filter.clone(), asked.boundaries_ms());
+        let mut filter = asked.filter.clone();
+        let bounds = asked.boundaries_ms();
         filter.extend(group.map(|(name, value)| (name.clone(), [value.clone()].into())));
         let scope = Scope::new("m".into(), measure.clone(), [bounds[0], bounds[1]], filter);
         vec![Some((0, total(readings, &scope)))]
@@ -178,7 +179,8 @@ impl Backend for Modelled {
         _: Option<&str>,
         question: MeterQuestion,
     ) -> Result<Read<MeterAnswer>, PlanError> {
-        let (mut stored, mut value) = (self.store.0.lock(), MeterAnswer::default());
+        let mut stored = self.store.0.lock();
+        let mut value = MeterAnswer::default();
         if let MeterQuestion::Reserving(..) = question {
             // The model has no estimates.
             return Ok(Read {
@@ -359,7 +361,8 @@ fn any_spend() -> impl Strategy<Value = Spend> {
 
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn compare_with_the_model(rounds: Vec<Vec<Spend>>, partitions: u16, declines: u64) {
-    let (node, mut model) = (Node::new(partitions), Readings::new());
+    let node = Node::new(partitions);
+    let mut model = Readings::new();
     node.store.0.lock().declines = declines;
     // Each round is sent again, so that many spends are repeats.
     for spends in rounds.iter().chain(&rounds) {
@@ -559,7 +562,8 @@ fn each_spend_of_a_turn_chooses_whether_its_id_is_stored() {
 fn a_forwarded_spend_has_the_body_of_release_0_10() {
     let spend = unlimited("a", false);
     let version = String::from_utf8(Message::encode(&spend.version)).expect("JSON");
-    let (message, tenant) = (spend.to_message(None), spend.tenant.as_str());
+    let message = spend.to_message(None);
+    let tenant = spend.tenant.as_str();
     let released =
         format!(r#"{{"tenant":"{tenant}","id":"a","version":{version},"limits":[],"key":null}}"#);
     assert_eq!(String::from_utf8_lossy(&message.encode()), released);

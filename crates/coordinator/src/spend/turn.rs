@@ -62,7 +62,9 @@ pub struct Decided {
 /// How many of the oldest `spends` fit into [`SCOPES_BYTES_MAX`]; at least one. Each distinct count
 /// needs a further scope for each spend of the turn.
 pub(super) fn fitting(spends: &[&Spend]) -> usize {
-    let (mut distinct, mut distinct_bytes, mut own_bytes) = (BTreeSet::new(), 0, 0);
+    let mut distinct = BTreeSet::new();
+    let mut distinct_bytes = 0;
+    let mut own_bytes = 0;
     let fits = spends.iter().zip(1..).take_while(|&(spend, count)| {
         for scope in spend.limits.iter().map(|limit| &limit.scope) {
             if scope.is_distinct() && distinct.insert(scope) {
@@ -78,7 +80,9 @@ pub(super) fn fitting(spends: &[&Spend]) -> usize {
 /// Decides `spends` in order. Also returns what to append: the admitted readings, and the stored
 /// versions of repeats, which the repeats' tokens must cover.
 pub(super) fn decide(mut state: State, spends: &[&Spend]) -> (Vec<Decision>, GroupedItems) {
-    let (mut decisions, mut items, mut appended) = (Vec::new(), Vec::new(), HashSet::new());
+    let mut decisions = Vec::new();
+    let mut items = Vec::new();
+    let mut appended = HashSet::new();
     for spend in spends {
         let decision = state.decide(spend);
         if let Verdict::Admitted | Verdict::Repeat = decision.verdict {

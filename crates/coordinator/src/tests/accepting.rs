@@ -127,7 +127,8 @@ async fn only_the_counters_that_are_named_are_complete() {
     let world = both_lost().await;
     let plan = plan(&world).await;
     let accept = |counters: Vec<_>| {
-        let (coordinator, losses) = (&world.coordinator, &plan.missing);
+        let coordinator = &world.coordinator;
+        let losses = &plan.missing;
         async move { coordinator.accept_loss(losses, &counters).await }
     };
     let [first, second] = <[_; 2]>::try_from(named(&plan)).expect("two");

@@ -49,7 +49,8 @@ async fn equal_cold_epochs_are_listed_once() {
 
 #[tokio::test]
 async fn the_startup_read_requires_a_cold_batch_that_one_counter_has() {
-    let (world, late) = (with_cold_epochs(), batch(Epoch(150), 2));
+    let world = with_cold_epochs();
+    let late = batch(Epoch(150), 2);
     world.counters[2].apply(&late);
     world.counters[2].restart();
     world.start().await;

@@ -30,7 +30,8 @@ impl Log for Disk {
                 if self.known.lock().insert(hash) {
                     new.count += 1;
                 } else {
-                    let (group, miss) = (group.tenant.clone(), Miss::Voided);
+                    let group = group.tenant.clone();
+                    let miss = Miss::Voided;
                     new.misses.push((0, MissedReading { group, hash, miss }));
                 }
             }

@@ -22,7 +22,8 @@ async fn list(world: &World, timeout: Duration) {
 
 #[tokio::test(start_paused = true)]
 async fn a_page_that_is_as_slow_as_the_last_one_is_read_by_one_counter() {
-    let (world, timeout) = (World::new(2), 20 * PAGE_TIME);
+    let world = World::new(2);
+    let timeout = 20 * PAGE_TIME;
     world.start().await;
     list(&world, timeout).await;
     assert_eq!(world.asked(), [1, 1], "nothing is known of pages yet");

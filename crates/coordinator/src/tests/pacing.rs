@@ -182,7 +182,8 @@ async fn small_posts_and_spends_do_not_wait_for_a_backfill() {
             assert!(post(&coordinator, count).await <= 3 * APPEND_TIME);
             sleep(20 * MS).await;
         }
-        let (began, turn) = (Instant::now(), (0..5_000).flat_map(items));
+        let began = Instant::now();
+        let turn = (0..5_000).flat_map(items);
         let written = coordinator.write_turn(None, Vec::from_iter(turn).into());
         written.await.expect("accepted");
         assert!(began.elapsed() <= 3 * APPEND_TIME);

@@ -79,7 +79,8 @@ async fn counts_that_wait_share_a_query_and_include_the_posts_before_them() {
 async fn a_session_read_does_not_take_the_answer_of_an_eventual_one() {
     let ([_quick, slow], all) = started().await;
     slow.counters[0].set(Mode::Silent);
-    let (session, eventual) = (Consistency::Session, Consistency::Eventual);
+    let session = Consistency::Session;
+    let eventual = Consistency::Eventual;
     let reads = [session, eventual, session].map(|consistency| begin(&all, &["t"], consistency));
     slow.counters[0].set(Mode::Answers);
     let expected = [true, false, true].map(|exact| (vec![2], exact));
@@ -91,7 +92,9 @@ async fn a_count_waits_neither_for_a_slow_round_nor_for_a_leader_that_left() {
     let ([_quick, slow], all) = started().await;
     slow.counters[0].set(Mode::Silent);
     let read = || begin(&all, &["t"], Consistency::Session);
-    let (_never_polled, leader, follower) = (read(), read(), read());
+    let _never_polled = read();
+    let leader = read();
+    let follower = read();
     drop(leader);
     let next = read();
     slow.counters[0].set(Mode::Answers);

@@ -27,7 +27,8 @@ async fn the_start_read_is_repeated_until_it_succeeds_while_posts_are_taken() {
     let starting = tokio::spawn({
         let coordinator = world.coordinator.clone();
         async move {
-            let (timeout, pause) = (Duration::from_millis(20), Duration::from_millis(1));
+            let timeout = Duration::from_millis(20);
+            let pause = Duration::from_millis(1);
             coordinator.run_start(timeout, pause).await;
         }
     });

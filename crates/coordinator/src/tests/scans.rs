@@ -158,7 +158,8 @@ async fn readings_with_ids_wait_for_their_format_and_never_lose_the_ids() {
     let reading = |dimension_bytes: usize| {
         let mut dimensions = [("d", "x".repeat(dimension_bytes))];
         let version = Version::new((0, 1 << 40), &mut [("m", 1.into())], &mut dimensions);
-        let (mut items, tenant) = (items(1), CheckedTenant::new("t").expect("valid"));
+        let mut items = items(1);
+        let tenant = CheckedTenant::new("t").expect("valid");
         items[0].tenant = GroupName::of_reading(tenant, &version.expect("valid"), Some("1"));
         items.into()
     };

@@ -77,7 +77,8 @@ impl Inside {
         };
         let known = requirement.since.filter(|since| since.leads_to(revision));
         let since = known.map_or(0, |known| known.commits);
-        let (mut covered, mut cold) = (Requirement::default(), Requirement::default());
+        let mut covered = Requirement::default();
+        let mut cold = Requirement::default();
         for (epoch, part) in self.position.iter() {
             let changed = self.changed.get(&epoch);
             let is_whole = known.is_none() && requirement.whole_position;
@@ -299,7 +300,8 @@ impl Script<ListQuery> for Scripted {
             let one = CountsQuery([super::tenant()].into());
             let Answer { coverage, .. } = self.play(&one, asked).await?;
             tokio::time::sleep(PAGE_TIME).await;
-            let (tenants, more) = (Vec::new(), false);
+            let tenants = Vec::new();
+            let more = false;
             let value = Listing { tenants, more };
             Ok(Answer { coverage, value })
         }
@@ -321,7 +323,8 @@ impl Script<UsageQuery> for Scripted {
             let one = CountsQuery([super::tenant()].into());
             let Answer { coverage, value } = self.play(&one, asked).await?;
             tokio::time::sleep(SCAN_TIME).await;
-            let (total, none) = (value.0[0], Usage::none(query.period()));
+            let total = value.0[0];
+            let none = Usage::none(query.period());
             let usage = Usage {
                 total,
                 sightings: total,

@@ -98,7 +98,9 @@ impl Lock for ScriptedLock {
 }
 
 async fn holder() -> (World, Node, Arc<ScriptedLock>) {
-    let (world, mut node, lock) = (World::new(3), Node::new(1), Arc::<ScriptedLock>::default());
+    let world = World::new(3);
+    let mut node = Node::new(1);
+    let lock = Arc::<ScriptedLock>::default();
     world.start().await;
     lock.set(Some(1), Some(1));
     node.join(world.coordinator.clone().into(), lock.clone());
@@ -244,7 +246,8 @@ async fn a_turn_never_reuses_the_barrier_of_an_earlier_turn() {
 async fn a_barrier_waits_only_briefly_and_only_for_running_turns() {
     let (world, node, _) = holder().await;
     let barriers = || world.counters[0].0.lock().barriers.len();
-    let (before, ms) = (barriers(), Duration::from_millis);
+    let before = barriers();
+    let ms = Duration::from_millis;
     node.delay_append(SECOND);
     let spends = [(0, "a"), (2, "b"), (6, "c")].map(async |(at, tenant)| {
         sleep(ms(at)).await;
@@ -258,7 +261,8 @@ async fn a_barrier_waits_only_briefly_and_only_for_running_turns() {
 async fn a_barrier_does_not_wait_for_the_confirmation_of_an_earlier_turn() {
     let (world, node, lock) = holder().await;
     let barriers = || world.counters[0].0.lock().barriers.len();
-    let (before, ms) = (barriers(), Duration::from_millis);
+    let before = barriers();
+    let ms = Duration::from_millis;
     node.delay_append(ms(2));
     let slow_down = sleep(ms(1)).map(|()| lock.0.lock().confirm_time = SECOND);
     let spends = [(0, "a"), (3, "b")].map(async |(at, tenant)| {
@@ -323,7 +327,8 @@ async fn a_turn_waits_until_one_counter_has_all_reported_batches() {
 
 #[tokio::test(start_paused = true)]
 async fn a_turn_needs_a_majority_in_every_partition() {
-    let ((first, mut node, lock), (second, ..)) = (holder().await, holder().await);
+    let (first, mut node, lock) = holder().await;
+    let (second, ..) = holder().await;
     let parts = vec![first.coordinator.clone(), second.coordinator.clone()];
     let both = PartitionedCoordinator::new(parts).expect("two partitions");
     node.join(both, lock);
@@ -376,7 +381,8 @@ async fn the_wait_for_a_hung_holder_ends_with_an_unknown_outcome() {
 
 #[tokio::test(start_paused = true)]
 async fn a_session_read_must_include_a_forwarded_spend() {
-    let (world, (mut node, lock)) = (World::new(1), forwarder().await);
+    let world = World::new(1);
+    let (mut node, lock) = forwarder().await;
     world.start().await;
     node.serve_by(world.coordinator.clone().into());
     let id = foreign(1).id();

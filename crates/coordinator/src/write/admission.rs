@@ -229,7 +229,8 @@ impl Admission {
         submitter: Submitter,
         mut charge: Charge,
     ) -> Result<Charge, WriteError> {
-        let (bytes, bytes_max) = (charge.bytes, self.limits.waiting_bytes_max);
+        let bytes = charge.bytes;
+        let bytes_max = self.limits.waiting_bytes_max;
         let counted = (self.bytes - self.oversized_bytes).saturating_add(bytes);
         let fits = counted <= bytes_max;
         let is_admitted = if let Submitter::Request(sender) = submitter {
@@ -553,7 +554,8 @@ mod tests {
         fn senders_exceed_the_byte_limit_by_at_most_one_post(
             posts in prop::collection::vec((0_u64..4, 1_usize..2_000), 1..200),
         ) {
-            let (to, mut waiting) = (admission(1_600, 32), Vec::new());
+            let to = admission(1_600, 32);
+            let mut waiting = Vec::new();
             for (sender, bytes) in posts {
                 match post(&to, sender, bytes >> (bytes % 8)) {
                     Some(ticket) => waiting.push(ticket),

@@ -22,7 +22,8 @@ pub(crate) struct Audibility(Option<(Instant, Instant)>);
 impl Audibility {
     /// Notes that an announcement of this coordinator has come back from the broker.
     pub(crate) fn note_echo(&mut self, sent_at: Instant, received_at: Instant) {
-        let (from, until) = (received_at + NOTICE, sent_at + HEARD_FOR);
+        let from = received_at + NOTICE;
+        let until = sent_at + HEARD_FOR;
         self.0 = Some(match self.0 {
             Some((earlier, end)) if from <= end => (earlier.min(from), end.max(until)),
             _ => (from, until),
@@ -45,7 +46,8 @@ mod tests {
 
     #[test]
     fn a_coordinator_that_is_heard_acknowledges_at_once() {
-        let (start, mut audibility) = (Instant::now(), Audibility::default());
+        let start = Instant::now();
+        let mut audibility = Audibility::default();
         let at = |ms| start + Duration::from_millis(ms);
         assert_eq!(audibility.acknowledges_at(at(100)), at(2_100));
         for sent in [0, 1_000, 2_000, 3_000] {

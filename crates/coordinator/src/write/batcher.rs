@@ -482,7 +482,8 @@ mod limit_tests {
                 .flat_map(|group| group.hashes)
                 .collect(),
         }];
-        let (payload, mut gathering) = (Payload::Items(readings.into()), Gathering::new(1 << 20));
+        let payload = Payload::Items(readings.into());
+        let mut gathering = Gathering::new(1 << 20);
         let taken = (0..9).filter(|_| gathering.take(&payload)).count();
         assert_eq!(taken, 2);
     }

@@ -31,7 +31,8 @@ struct Wanted<'r> {
 impl Wanted<'_> {
     /// Whether some required batches may be in cold epochs that have not been searched.
     fn may_be_cold(&self, committed: &CommittedState) -> bool {
-        let (position, mut epochs) = (committed.position(), self.requirement.batches.iter());
+        let position = committed.position();
+        let mut epochs = self.requirement.batches.iter();
         position.cold() != self.looked_up && epochs.any(|(epoch, _)| !position.is_live(epoch))
     }
 }
@@ -127,7 +128,8 @@ impl<R: StoreReader> LocalCounter<R> {
     ) -> Result<Result<Answer<T>, Lack>, QueryError> {
         loop {
             {
-                let (committed, requirement) = (self.reader.committed(), &*wanted.requirement);
+                let committed = self.reader.committed();
+                let requirement = &*wanted.requirement;
                 if !wanted.may_be_cold(&committed) {
                     let coverage = self.coverage_of(&committed, requirement);
                     let covers = if requirement.barriers.is_empty() {
@@ -146,7 +148,8 @@ impl<R: StoreReader> LocalCounter<R> {
                 }
             }
             // A position only grows, so every later commit has what this one has.
-            let (position, batches) = (self.position(), &mut wanted.requirement.to_mut().batches);
+            let position = self.position();
+            let batches = &mut wanted.requirement.to_mut().batches;
             wanted.looked_up = position.cold();
             *batches = self.lacking(position, std::mem::take(batches)).await?;
         }

@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn a_full_table_counts_every_conflict_and_names_the_latest_tenants() {
-        let (mut table, start) = (ConflictTable::default(), Instant::now());
+        let mut table = ConflictTable::default();
+        let start = Instant::now();
         let at = |second: u64| start + Duration::from_secs(second);
         for tenant in 0..100 {
             table.add(Conflict::Outranked, &tenant.to_string(), 2, at(tenant));

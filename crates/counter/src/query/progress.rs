@@ -163,9 +163,11 @@ impl Progress {
     pub(crate) fn note_conflicts(&self, batch: &Batch, misses: &[(usize, MissedReading)]) {
         let mut conflicts = conflicts_of(batch, misses);
         conflicts.sort_unstable();
-        let (mut table, now) = (self.0.conflicts.lock(), Instant::now());
+        let mut table = self.0.conflicts.lock();
+        let now = Instant::now();
         for same in conflicts.chunk_by(PartialEq::eq) {
-            let ((conflict, tenant), readings) = (same[0], same.len() as u64);
+            let (conflict, tenant) = same[0];
+            let readings = same.len() as u64;
             table.add(conflict, tenant, readings, now);
             // The store counts the conflicting ones.
             if conflict != Conflict::Conflicting {

@@ -60,7 +60,8 @@ impl Turns {
             let at = displaced(entries, counter, &share).ok_or(QueryError::Busy)?;
             entries.remove(at);
         }
-        let (number, (tell, told)) = (Number::unique(), oneshot::channel());
+        let number = Number::unique();
+        let (tell, told) = oneshot::channel();
         entries.push(Entry {
             number,
             counter,
@@ -155,7 +156,8 @@ mod tests {
 
     #[test]
     fn competing_callers_get_equal_numbers_of_slots() {
-        let (turns, counter) = (Turns::default(), Number::unique());
+        let turns = Turns::default();
+        let counter = Number::unique();
         let mut all = ["a", "b", "c", "d"].map(|key| fill(&turns, counter, key));
         assert_eq!(all.each_ref().map(Vec::len), [16, 8, 5, 4]);
         assert_eq!(running(&mut all[0][..2]), 2, "none that runs is displaced");
@@ -188,7 +190,8 @@ mod tests {
 
     #[test]
     fn waiting_callers_are_served_round_robin() {
-        let (turns, counter) = (Turns::default(), Number::unique());
+        let turns = Turns::default();
+        let counter = Number::unique();
         let keys = "aaaaabbbcc".split_inclusive(|_| true);
         let place = |key| (key, enter(&turns, counter, key).expect("a place"));
         let mut places = Vec::from_iter(keys.map(place));

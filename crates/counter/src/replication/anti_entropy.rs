@@ -357,7 +357,8 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         barriers: Option<&[BatchId]>,
         wait: Duration,
     ) -> Vec<PeerInfo> {
-        let (compared, distrust) = (&self.compared, &self.distrust);
+        let compared = &self.compared;
+        let distrust = &self.distrust;
         let peers = (self.cluster.peers)();
         let asked = peers.iter().map(|peer| async move {
             let since = compared.get(peer.name()).copied();

@@ -210,7 +210,8 @@ impl<R: StoreReader> Backups<R> {
 
     /// Refuses with the cause and the remedy, unless the counter consumes and `suffices` holds.
     async fn check(&self, suffices: fn(&Status) -> bool) -> Result<(), BackupRefused> {
-        let (name, status) = (self.counter.name(), self.counter.status().await?);
+        let name = self.counter.name();
+        let status = self.counter.status().await?;
         if let Some(problem) = status.problem.as_ref().filter(|_| !self.is_alone) {
             let why = format!("the counter {name} takes nothing from its queue: {problem}");
             return Err(BackupRefused::NotComplete(BackupObstacle::Lasting, why));

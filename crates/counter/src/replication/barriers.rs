@@ -63,7 +63,8 @@ impl<R: StoreReader, L: Log> Barriers<R, L> {
     /// No barrier passed in time.
     pub async fn pass(&self) -> Result<Vec<BatchId>, NoBarrier> {
         let deadline = Instant::now() + self.timeout;
-        let (mut sent, mut pause) = (Vec::new(), FIRST_PAUSE);
+        let mut sent = Vec::new();
+        let mut pause = FIRST_PAUSE;
         while Instant::now() < deadline {
             let until = deadline.min(Instant::now() + pause);
             match tokio::time::timeout_at(until, self.append()).await {

@@ -99,7 +99,8 @@ impl<R: StoreReader> LocalCounter<R> {
         let Some(theirs) = coverage.cold.take() else {
             return Ok(Some(coverage));
         };
-        let (position, named) = (self.position(), coverage.covered.clone());
+        let position = self.position();
+        let named = coverage.covered.clone();
         let ours = self.read_position(position.clone(), move |own| own.digest_without(&named));
         if ours.await? == *theirs {
             return Ok(Some(coverage));
@@ -108,7 +109,8 @@ impl<R: StoreReader> LocalCounter<R> {
             peer = peer.name(),
             "cold epochs of a peer differ; listing them"
         );
-        let (mut pages, mut lacking) = (ColdPages::new(*theirs), Requirement::default());
+        let mut pages = ColdPages::new(*theirs);
+        let mut lacking = Requirement::default();
         while let Some(page) = within(timeout, pages.next(peer)).await? {
             lacking.union_with(&self.lacking(position.clone(), page).await?);
         }
@@ -239,7 +241,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_comparison_finds_one_batch_among_cold_epochs() {
-        let ((log, own), (_log, peer)) = (start(&[]), start(&[LAST]));
+        let (log, own) = start(&[]);
+        let (_log, peer) = start(&[LAST]);
         let compare = || own.compare_with(&peer, ReadRequirement::default(), TIMEOUT);
         assert_eq!(
             compare()
@@ -284,13 +287,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_replica_stays_while_its_successor_lacks_a_cold_batch() {
-        let ((_log, own), (log, successor)) = (start(&[LAST]), start(&[]));
+        let (_log, own) = start(&[LAST]);
+        let (log, successor) = start(&[]);
         let peers = Arc::new(move || vec![Arc::new(successor.clone()) as Arc<dyn Peer>]);
         let handover = Handover::new(own, Arc::new(|| async { Ok(Vec::new()) }.boxed()), peers);
-        let (handover, names) = (
-            handover.within(Duration::ZERO),
-            [CounterName::new("c").expect("valid")],
-        );
+        let handover = handover.within(Duration::ZERO);
+        let names = [CounterName::new("c").expect("valid")];
         assert!(matches!(
             handover.verify(&names).await,
             Err(NotHandedOver::Lacks(_))

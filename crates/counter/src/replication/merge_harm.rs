@@ -189,7 +189,8 @@ impl MergeHarm {
             if !tenants.hides(&group) || keys.erased.hides(&group) {
                 continue;
             }
-            let (tenant, count) = (TenantName::from(group.tenant()), hashes.len() as u64);
+            let tenant = TenantName::from(group.tenant());
+            let count = hashes.len() as u64;
             match group.kind() {
                 GroupKind::Voids => *voids.entry(tenant).or_default() += count,
                 GroupKind::Ids => {
@@ -220,7 +221,8 @@ impl MergeHarm {
     /// # Errors
     /// The snapshot fails.
     pub async fn of_expiry(counter: &dyn Peer, horizon: Horizon) -> Result<Self, QueryError> {
-        let (mut keys, mut is_in_use) = (Keys::open(counter).await?.1, false);
+        let mut keys = Keys::open(counter).await?.1;
+        let mut is_in_use = false;
         while let Some((group, _)) = keys.next().await? {
             is_in_use = true;
             if group.kind() != GroupKind::Horizon {
@@ -235,7 +237,8 @@ impl MergeHarm {
 
     /// Finds the data of `peer` that the `restored` store neither contains nor hides.
     async fn of_only_live(restored: &dyn Peer, peer: &dyn Peer) -> Result<Self, QueryError> {
-        let (mut own, mut live) = (Keys::open(restored).await?.1, Keys::open(peer).await?.1);
+        let mut own = Keys::open(restored).await?.1;
+        let mut live = Keys::open(peer).await?.1;
         Self::of_the_past(&mut live, &mut own).await
     }
 
@@ -275,7 +278,8 @@ impl MergeHarm {
 
     /// Finds the live ids that only the restored store has voided.
     async fn of_voids(own: &mut Keys, live: &mut Keys) -> Result<Self, QueryError> {
-        let (mut found, mut new) = (Self::default(), Vec::new());
+        let mut found = Self::default();
+        let mut new = Vec::new();
         while let Some((group, hashes)) = own.next().await? {
             match group.kind() {
                 GroupKind::Horizon | GroupKind::Mark => continue,
@@ -285,7 +289,8 @@ impl MergeHarm {
                 // `of_readings` compares them.
                 GroupKind::Readings => break,
             }
-            let (tenant, lacking) = (group.tenant(), live.lacking(&group, hashes).await?);
+            let tenant = group.tenant();
+            let lacking = live.lacking(&group, hashes).await?;
             if new.len() + lacking.len() > VOIDS_MAX {
                 found.add(Harm::MayVoid, tenant.into(), lacking.len() as u64);
             } else {
@@ -297,7 +302,8 @@ impl MergeHarm {
             }
         }
         for of_tenant in new.chunk_by(|one, next| one.0 == next.0) {
-            let (ids, hashes) = (&of_tenant[0].0, of_tenant.iter().map(|key| key.1).collect());
+            let ids = &of_tenant[0].0;
+            let hashes = of_tenant.iter().map(|key| key.1).collect();
             let counted = of_tenant.len() - live.lacking(ids, hashes).await?.len();
             if counted > 0 {
                 found.add(Harm::Voids, ids.tenant().into(), counted as u64);
@@ -310,7 +316,8 @@ impl MergeHarm {
     async fn of_readings(own: &mut Keys, live: &mut Keys) -> Result<Self, QueryError> {
         let mut found = Self::default();
         while let Some((id, versions)) = own.next_reading().await? {
-            let (mut held, mut is_displaced) = (live.versions_of(&id).await?, false);
+            let mut held = live.versions_of(&id).await?;
+            let mut is_displaced = false;
             let horizon = own.horizon.max(live.horizon);
             for version in versions.all() {
                 // A settlement or a release of a live estimate harms nothing.
@@ -445,7 +452,8 @@ mod tests {
             ids("kept", 0..25_000),
             ids("wrong", 29_000..31_000),
         ];
-        let (old, epochs) = (counter(&[Epoch(1)], &before), [RESTORED_EPOCH, Epoch(1)]);
+        let old = counter(&[Epoch(1)], &before);
+        let epochs = [RESTORED_EPOCH, Epoch(1)];
         let reopened = "erase for good 0 items of \"back\"; bring back from before a reopening \
                         29000 items of \"wrong\"; bring back from before a reopening 4 events of \
                         \"dated\"";
@@ -453,12 +461,11 @@ mod tests {
         assert_eq!(harm(&old, &counter(&epochs, &before)).await, "");
         let looked_at = counter(&[Epoch(1), RESTORE], &before);
         assert_eq!(harm(&looked_at, &counter(&epochs, &after)).await, reopened);
-        let (older, newer) = (
-            counter(&epochs, &before),
-            counter(&[Epoch(1), Epoch(2)], &after),
-        );
+        let older = counter(&epochs, &before);
+        let newer = counter(&[Epoch(1), Epoch(2)], &after);
         assert_eq!(harm(&newer, &older).await, reopened, "in the other order");
-        let (posted_to, back) = ([RESTORED_EPOCH, Epoch(1), Epoch(3)], [ids("back", 0..3)]);
+        let posted_to = [RESTORED_EPOCH, Epoch(1), Epoch(3)];
+        let back = [ids("back", 0..3)];
         let newer = counter(&[Epoch(1), Epoch(2)], &back);
         let erased = harm(&newer, &counter(&posted_to, &before)).await;
         assert_eq!(erased, "erase for good 3 items of \"back\"");
@@ -476,7 +483,8 @@ mod tests {
                 .map(|(ids, amount)| readings(ids.clone(), *amount));
             counter(epochs, &Vec::from_iter(parts.flatten()))
         };
-        let (before, epochs) = ([(0..1, None), (1..9, Some(5))], [RESTORED_EPOCH, Epoch(1)]);
+        let before = [(0..1, None), (1..9, Some(5))];
+        let epochs = [RESTORED_EPOCH, Epoch(1)];
         let old = store(&[Epoch(1)], &before);
         // The lesser amount counts, so the last five stay.
         let reloaded = store(&epochs, &[(0..4, Some(6)), (4..9, Some(4))]);
@@ -529,13 +537,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_change_of_any_kind_is_a_fork_unless_the_live_history_contains_it() {
-        let (base, more, other) = (Epoch(1), Epoch(2), Epoch(3));
+        let base = Epoch(1);
+        let more = Epoch(2);
+        let other = Epoch(3);
         for (change, harm) in changes() {
             let changed = [common(), change.clone()].concat();
-            let (before, after) = (
-                counter(&[base], &common()),
-                counter(&[base, more], &changed),
-            );
+            let before = counter(&[base], &common());
+            let after = counter(&[base, more], &changed);
             let told = harm_up_to_date(&after, &before).await;
             assert!(told.starts_with(FORK) && told.contains(harm), "{change:?}");
             assert_eq!(harm_up_to_date(&before, &after).await, "", "{change:?}");
@@ -548,7 +556,8 @@ mod tests {
             assert!(of_its_service.expect("both are read").is_fork, "{change:?}");
 
             // A later backup fits a cluster that was restored from an earlier one, until a post.
-            let (restored, later) = ([base, RESTORE, other], counter(&[base, more], &common()));
+            let restored = [base, RESTORE, other];
+            let later = counter(&[base, more], &common());
             let idle = harm_up_to_date(&after, &counter(&restored, &common())).await;
             assert_eq!(idle, unrelated, "{change:?}");
             let posted_to = harm_up_to_date(&later, &counter(&restored, &changed)).await;
@@ -600,7 +609,8 @@ mod tests {
             let whole = readings(0..9, Some(amount));
             let stubs = [vec![horizon(9)], whole.clone()].concat();
             for (restored, live) in [(&whole, &stubs), (&stubs, &whole)] {
-                let (restored, live) = (counter(&[Epoch(1)], restored), counter(&[Epoch(2)], live));
+                let restored = counter(&[Epoch(1)], restored);
+                let live = counter(&[Epoch(2)], live);
                 assert_eq!(harm(&restored, &live).await, "");
             }
             let earlier = counter(&[Epoch(1)], &whole);
@@ -633,14 +643,17 @@ mod tests {
     proptest! {
         #[test]
         fn voids_harm_exactly_the_ids_that_count(tenants in [tenant(), tenant(), tenant()]) {
-            let (mut own, mut live, mut expected) = (Vec::new(), Vec::new(), MergeHarm::default());
+            let mut own = Vec::new();
+            let mut live = Vec::new();
+            let mut expected = MergeHarm::default();
             let names = ["a", "ab", "b"].map(name);
             for (tenant, [voids, posted, voided]) in names.into_iter().zip(tenants) {
                 let counted = &(&voids & &posted) - &voided;
                 if !counted.is_empty() {
                     expected.add(Harm::Voids, tenant.clone(), counted.len() as u64);
                 }
-                let (of_voids, of_ids) = (tenant.voids(), GroupName::from(tenant));
+                let of_voids = tenant.voids();
+                let of_ids = GroupName::from(tenant);
                 own.extend([&of_voids, &of_ids].map(|group| keys(group.clone(), voids.clone())));
                 live.extend([keys(of_ids, &posted | &voided), keys(of_voids, voided)]);
             }

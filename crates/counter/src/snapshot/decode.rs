@@ -246,7 +246,8 @@ impl SnapshotDecoder {
                 return Err(SnapshotError::Malformed(rule));
             }
             let hashes: Vec<ItemHash> = hashes.iter().copied().map(ItemHash).collect();
-            let (first, greatest) = (hashes.first(), hashes.last().copied());
+            let first = hashes.first();
+            let greatest = hashes.last().copied();
             let ascend = hashes.is_sorted_by(|one, next| one < next);
             let continues = match &self.last {
                 Some((last, hash)) if *last == group => Some(Some(hash) < first),

@@ -93,7 +93,8 @@ fn misses(store: &mut impl Store, batch: &Batch) -> Vec<(usize, MissedReading)> 
     let items = groups.flat_map(|group| group.hashes.iter().map(|hash| (&group.tenant, hash)));
     let missed = |(index, (group, hash)): (usize, (&GroupName, &ItemHash))| {
         let miss = *misses.get(&(group, hash))?;
-        let (group, hash) = (group.clone(), *hash);
+        let group = group.clone();
+        let hash = *hash;
         Some((index, MissedReading { group, hash, miss }))
     };
     items.enumerate().filter_map(missed).collect()

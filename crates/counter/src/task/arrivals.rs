@@ -75,7 +75,8 @@ mod tests {
     /// The wait of the last of 1,000 batches, which the counter takes every `take_ms`. `sealed`
     /// gives the epoch and the timestamp of each.
     fn last_wait_ms(take_ms: u64, sealed: impl Fn(u64) -> (u64, u64)) -> u128 {
-        let (start, mut arrivals) = (Instant::now(), Arrivals::default());
+        let start = Instant::now();
+        let mut arrivals = Arrivals::default();
         let waits = (0..1_000).map(|number| {
             let now = start + Duration::from_millis(number * take_ms);
             let (epoch, sealed_ms) = sealed(number);
@@ -112,7 +113,8 @@ mod tests {
 
     #[test]
     fn a_batch_for_which_the_counter_waited_has_just_arrived() {
-        let (start, mut arrivals) = (Instant::now(), Arrivals::default());
+        let start = Instant::now();
+        let mut arrivals = Arrivals::default();
         let later = start + Duration::from_secs(9);
         arrivals.note_batch(Epoch(1), 5, start);
         assert_eq!(arrivals.note_batch(Epoch(1), 5, later), start);

@@ -104,7 +104,8 @@ async fn a_waiting_query_triggers_the_commit() {
     let (log, counter, _control) = start(FOR_EVER);
     for sequence in 1..=3 {
         let append = tokio::spawn({
-            let (log, batch) = (log.clone(), batch(1, sequence, &[sequence as u32]));
+            let log = log.clone();
+            let batch = batch(1, sequence, &[sequence as u32]);
             async move { log.append(batch).await }
         });
         // The query may start before or after the batch arrives. Neither waits for the commit delay
@@ -125,10 +126,12 @@ async fn an_unrelated_query_triggers_no_commit() {
         let counter = counter.clone();
         tokio::spawn(async move { count(&counter, sequence, FOR_EVER).await })
     };
-    let (third, never) = (waiting(3), waiting(1_000));
+    let third = waiting(3);
+    let never = waiting(1_000);
     let mut appends = Vec::new();
     for sequence in 1..=3 {
-        let (log, batch) = (log.clone(), batch(1, sequence, &[sequence as u32]));
+        let log = log.clone();
+        let batch = batch(1, sequence, &[sequence as u32]);
         appends.push(tokio::spawn(async move { log.append(batch).await }));
         // Let the queries start, and the batch be applied.
         for _ in 0..10 {
@@ -149,7 +152,8 @@ async fn an_unrelated_query_triggers_no_commit() {
 async fn a_barrier_or_an_expired_delay_triggers_the_commit() {
     let (log, counter, _control) = start(FOR_EVER);
     let append = tokio::spawn({
-        let (log, batch) = (log.clone(), batch(1, 1, &[1]));
+        let log = log.clone();
+        let batch = batch(1, 1, &[1]);
         async move { log.append(batch).await }
     });
     tokio::task::yield_now().await;
@@ -166,7 +170,8 @@ async fn a_barrier_or_an_expired_delay_triggers_the_commit() {
 async fn pending_batches_are_committed_before_the_counter_stops() {
     let (log, counter, control) = start(FOR_EVER);
     let append = tokio::spawn({
-        let (log, batch) = (log.clone(), batch(1, 1, &[1]));
+        let log = log.clone();
+        let batch = batch(1, 1, &[1]);
         async move { log.append(batch).await }
     });
     // A query that does not wait leaves the batch uncommitted.
@@ -287,7 +292,8 @@ async fn a_shorter_delay_applies_to_batches_already_pending() {
     let store = MemoryStore::default();
     let (log, deliveries) = local();
     let (mut task, _counter) = CounterTask::new("c".into(), 1, store, FillingLog(deliveries, 0));
-    let (first, second) = (batch(1, 1, &[1]), batch(2, 1, &[2]));
+    let first = batch(1, 1, &[1]);
+    let second = batch(2, 1, &[2]);
     let mut first = std::pin::pin!(log.append(first));
     assert!(first.as_mut().now_or_never().is_none());
     while task.recorded.is_empty() {

@@ -322,7 +322,8 @@ mod tests {
     /// of the counter that ingests.
     #[tokio::test]
     async fn a_snapshot_does_not_mark_barriers_as_passed() {
-        let (peer, own) = (World::start(), World::start());
+        let peer = World::start();
+        let own = World::start();
         let barrier = BatchId {
             epoch: Epoch(1),
             sequence: 1,

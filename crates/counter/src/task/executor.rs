@@ -233,7 +233,8 @@ mod tests {
             store.set_complete(true);
             store.commit().expect("commits");
             let (log, inside) = local();
-            let (threads, wait) = (Arc::default(), Arc::default());
+            let threads = Arc::default();
+            let wait = Arc::default();
             let deliveries = Watched {
                 inside,
                 threads: Arc::clone(&threads),

@@ -321,7 +321,8 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             // Barriers may have waited long in a node that was cut off from the broker, and history
             // marks have no timestamp.
             if batch.item_count() > 0 {
-                let (epoch, sealed_ms) = (batch.id().epoch, batch.accepted_at_ms());
+                let epoch = batch.id().epoch;
+                let sealed_ms = batch.accepted_at_ms();
                 pending.arrived_at =
                     Some(self.arrivals.note_batch(epoch, sealed_ms, Instant::now()));
             }
@@ -336,7 +337,8 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
         if pending.due.is_none() {
             return Ok(());
         }
-        let (counter, batches) = (&self.own.name, self.recorded.len());
+        let counter = &self.own.name;
+        let batches = self.recorded.len();
         let span = tracing::debug_span!("commit", counter, batches);
         let (mut kept, duration) = span.in_scope(|| self.metrics.commit(|| self.store.commit()));
         if let (Ok(()), Some(generation)) = (&kept, pending.generation) {
@@ -352,7 +354,8 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
         self.assert_committed();
         self.metrics.committed(&pending);
         for id in &self.recorded {
-            let (epoch, sequence) = (id.epoch, id.sequence);
+            let epoch = id.epoch;
+            let sequence = id.sequence;
             tracing::debug!(parent: &span,  %epoch, sequence, "batch committed");
         }
         if let Some(why) = pending.doubt {
@@ -390,7 +393,8 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
 /// Logs why batches may have been lost. A store that never had anything cannot have lost anything.
 #[cold]
 fn log_loss(store: &impl Store, why: &LossEvidence) {
-    let (reader, why) = (store.reader(), why.as_str());
+    let reader = store.reader();
+    let why = why.as_str();
     let committed = reader.committed();
     if committed.complete() || !committed.position().is_empty() {
         tracing::error!(

@@ -54,7 +54,8 @@ impl<'a> Expected<'a> {
     pub(super) fn before(changes: impl Iterator<Item = &'a Change>) -> Self {
         let mut halves = BTreeMap::new();
         for change in changes {
-            let (at, stored) = (change.tag.at(), change.stored);
+            let at = change.tag.at();
+            let stored = change.stored;
             for (tag, amount) in [(Tag::Out(at), stored.out), (Tag::In(at), stored.into)] {
                 let half = halves.entry((&change.wallet, tag)).or_insert(ExpectedHalf {
                     amount,

@@ -151,7 +151,8 @@ impl Wallets {
     fn note(&self, balance: Balance, tally: &mut Tally, named_max: usize) -> Result<(), Error> {
         if let Some(why) = balance.obstacle() {
             if self.is_requested {
-                let (flag, tenant) = (&self.flag, balance.wallet.tenant);
+                let flag = &self.flag;
+                let tenant = balance.wallet.tenant;
                 return Err(Error::Carry(format!("{flag}: the tenant {tenant:?} {why}")));
             }
             tally.was_unsettled = true;

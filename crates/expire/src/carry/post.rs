@@ -83,7 +83,8 @@ impl<'a> Poster<'a> {
     ) -> Result<(), Error> {
         let wallets = changes.chunk_by(|one, next| one.wallet == next.wallet);
         let wallets: Vec<_> = wallets.collect();
-        let (mut left, mut wallets_max) = (&wallets[..], WALLETS_MAX);
+        let mut left = &wallets[..];
+        let mut wallets_max = WALLETS_MAX;
         // After a request that timed out, a smaller one may find its changes stored.
         let mut unanswered = Vec::new();
         while !left.is_empty() {
@@ -135,7 +136,8 @@ impl<'a> Poster<'a> {
         for step in [Step::RaiseOut, Step::RaiseIn, Step::Lower] {
             let changes = wallets.iter().copied().flatten();
             let due = Vec::from_iter(changes.filter(|change| change.step == step));
-            let (mut left, mut size) = (&due[..], due.len());
+            let mut left = &due[..];
+            let mut size = due.len();
             while !left.is_empty() {
                 let (part, rest) = left.split_at(size.min(left.len()));
                 match self.send(carried, part, expected).await? {
@@ -237,7 +239,8 @@ impl<'a> Poster<'a> {
         &self,
         ids: &[(&str, String)],
     ) -> Result<Vec<ReadingLookup>, ClientError> {
-        let (service, tenant) = (self.expiry.service, ids[0].0);
+        let service = self.expiry.service;
+        let tenant = ids[0].0;
         let ids = Vec::from_iter(ids.iter().map(|(_, id)| id.as_str()));
         service
             .retried(|| service.api.lookup_readings(tenant, &ids))

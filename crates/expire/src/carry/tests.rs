@@ -99,7 +99,8 @@ proptest! {
             for (user, ms, amount) in readings {
                 model.readings.push((wallet(&[USERS[user]]), model.horizon + ms, amount.into()));
             }
-            let (horizon, is_last) = (model.horizon + ahead, order % 3 == 0);
+            let horizon = model.horizon + ahead;
+            let is_last = order % 3 == 0;
             let kept = if is_last && !may_merge { 1 } else { kept };
             let mut changes = model.plan(horizon, kept);
             changes.sort_by_cached_key(|c| (c.step, ItemHash::of_id(&format!("{order}{c:?}"))));

@@ -87,9 +87,11 @@ fn checked(
             "A look-up must have 1 to {ITEMS_MAX} items."
         )));
     }
-    let (mut asked, mut order) = (AskedItems::new(), Vec::new());
+    let mut asked = AskedItems::new();
+    let mut order = Vec::new();
     for item in items {
-        let (tenant, hash) = (grant.tenant(&item.tenant)?, item_hash(&item.id)?);
+        let tenant = grant.tenant(&item.tenant)?;
+        let hash = item_hash(&item.id)?;
         let expected = item.times.map(|times| {
             Vec::from_iter(BTreeSet::from_iter(times.into_iter().map(Quarter::nearest)))
         });
@@ -139,7 +141,8 @@ pub(super) async fn look_up_items(
                 },
             }
         });
-        let (items, exact) = (items.collect(), read.exact);
+        let items = items.collect();
+        let exact = read.exact;
         app.large_answer(&grant, &ItemsAnswer { items, exact })
     })
 }

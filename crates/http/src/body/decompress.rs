@@ -192,7 +192,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_that_does_not_match_its_encoding_is_refused() {
-        let (gzip, zstd) = (gzip(b"[1, 2, 3]"), zstd(b"[1, 2, 3]"));
+        let gzip = gzip(b"[1, 2, 3]");
+        let zstd = zstd(b"[1, 2, 3]");
         for (packing, packed, other) in
             [(Packing::Gzip, &gzip, &zstd), (Packing::Zstd, &zstd, &gzip)]
         {

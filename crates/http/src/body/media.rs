@@ -42,7 +42,8 @@ impl Packing {
 
 /// Returns the format of the body, and its compression if any.
 pub(crate) fn of(headers: &HeaderMap) -> Result<(Format, Option<Packing>), Problem> {
-    let (mut kind, mut is_packed) = (None, false);
+    let mut kind = None;
+    let mut is_packed = false;
     // One pass over the few headers costs less than two look-ups.
     for (name, value) in headers {
         if *name == header::CONTENT_TYPE {

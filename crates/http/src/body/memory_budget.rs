@@ -346,10 +346,8 @@ mod tests {
         assert!(body(&budget, ONE, &[SMALL_BYTES / 2, SMALL_BYTES / 2]).is_some());
         assert!(body(&budget, ONE, &[SMALL_BYTES, 1]).is_none());
         drop(large);
-        let (all, small) = (
-            budget.all.available_permits(),
-            budget.small.available_permits(),
-        );
+        let all = budget.all.available_permits();
+        let small = budget.small.available_permits();
         assert_eq!(all + small, 16 * MIB);
     }
 
@@ -376,7 +374,8 @@ mod tests {
         let budget = Arc::new(MemoryBudget::new(16 * MIB, 2 * MIB));
         for (client, most) in [(ONE, 8 * MIB), (Client::Trusted, 15 * MIB)] {
             let mut permit = body(&budget, client, &[MIB]).expect("room");
-            let (other, rest) = (body(&budget, client, &[MIB]), most - MIB);
+            let other = body(&budget, client, &[MIB]);
+            let rest = most - MIB;
             assert!(!permit.take(rest) && permit.could_take(rest));
             drop(other);
             assert!(!permit.take(rest + 1) && !permit.could_take(rest + 1));

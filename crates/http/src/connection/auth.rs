@@ -85,7 +85,8 @@ pub(crate) async fn check(
     let exchange = guard.check(&request)?;
     let caller = request.extensions().get::<Caller>();
     let caller = caller.inspect(|caller| caller.set_known());
-    let (method, path) = (request.method(), request.uri().path());
+    let method = request.method();
+    let path = request.uri().path();
     let operator = caller.filter(|_| OPERATORS_PATHS.contains(&path));
     let audited =
         operator.map(|caller| Audited::new(caller, "operator".into(), method, path.into()));

@@ -59,7 +59,8 @@ async fn is_reset(socket: &WriteHalf) -> bool {
     };
     // Fails only if the connection has ended already.
     let _ = socket.shutdown();
-    let (stream, mut pause) = (half.as_ref(), PAUSE_MIN);
+    let stream = half.as_ref();
+    let mut pause = PAUSE_MIN;
     // No event marks the acknowledgement, but a connection that has ended has no peer.
     while stream.peer_addr().is_ok() && pause <= PAUSE_MAX {
         sleep(pause).await;

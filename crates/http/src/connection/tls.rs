@@ -107,7 +107,8 @@ impl Certificate {
     /// The earliest expiry in the current chain, in milliseconds since the Unix epoch. Ignores
     /// expired certificates above the issuer: see [`Self::expired_above_ms`].
     pub fn expires_ms(&self) -> Option<u64> {
-        let (present, now_ms) = (self.0.read(), now_ms());
+        let present = self.0.read();
+        let now_ms = now_ms();
         let above = present
             .above_ms
             .iter()
@@ -174,10 +175,8 @@ fn issuer_path<'a>(
 /// Verifies against an empty trust store. This always fails, but the error reveals whether `time`
 /// is in the validity period, which rustls checks first.
 fn verify_at(certificate: &CertificateDer<'_>, time: UnixTime) -> Result<(), rustls::Error> {
-    let (parsed, no_roots) = (
-        ParsedCertificate::try_from(certificate)?,
-        RootCertStore::empty(),
-    );
+    let parsed = ParsedCertificate::try_from(certificate)?;
+    let no_roots = RootCertStore::empty();
     verify_server_cert_signed_by_trust_anchor(&parsed, &no_roots, &[], time, &[])
 }
 

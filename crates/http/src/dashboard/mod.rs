@@ -107,7 +107,8 @@ const NO_CACHE: HeaderValue = HeaderValue::from_static("no-cache");
 pub(crate) fn routes(table: RouteTable<Arc<App>>) -> RouteTable<Arc<App>> {
     const SESSION: &str = "/dashboard/session";
     let named = async |Path(name): Path<String>| file(&name);
-    let (open, metrics) = (Needed::Nothing, Needed::One(KeyScope::Metrics));
+    let open = Needed::Nothing;
+    let metrics = Needed::One(KeyScope::Metrics);
     table
         .plain(open, Method::GET, "/", async || file(""))
         .plain(open, Method::GET, "/dashboard/{name}", named)

@@ -196,7 +196,9 @@ impl Flagged {
 
     /// Adds to the table, and logs if a line is due.
     fn add(&self, grant: &Grant, subject: Subject, tally: &FlaggedCount) {
-        let (outcome, reason, tenant) = (subject.outcome, subject.reason, subject.tenant.clone());
+        let outcome = subject.outcome;
+        let reason = subject.reason;
+        let tenant = subject.tenant.clone();
         let key = grant.key().map(|key| key.name.as_str());
         let due = (self.0.lock()).add(grant.sender(), subject, tally, Instant::now());
         if let Some(FlaggedCount {
@@ -205,7 +207,9 @@ impl Flagged {
             field,
         }) = due
         {
-            let (outcome, advice, reason) = (outcome.as_str(), reason.advice, reason.name);
+            let outcome = outcome.as_str();
+            let advice = reason.advice;
+            let reason = reason.name;
             tracing::warn!(
                 outcome,
                 reason,

@@ -66,7 +66,8 @@ pub(super) struct FlaggedCount {
 
 impl FlaggedCount {
     pub(super) fn of_items(items: u64, field: Option<&str>) -> Self {
-        let (posts, field) = (0, field.map(str::to_owned));
+        let posts = 0;
+        let field = field.map(str::to_owned);
         Self {
             items,
             posts,
@@ -317,7 +318,8 @@ mod tests {
 
     #[test]
     fn a_line_is_due_once_a_minute_with_all_since_the_last() {
-        let (mut table, start) = (FlaggedTable::default(), Instant::now());
+        let mut table = FlaggedTable::default();
+        let start = Instant::now();
         let mut at = |seconds| add(&mut table, "a", 3, start + Duration::from_secs(seconds));
         assert_eq!(
             [at(0), at(1), at(59), at(60)],
@@ -327,7 +329,8 @@ mod tests {
 
     #[test]
     fn a_full_table_is_shared_among_its_senders() {
-        let (mut table, start) = (FlaggedTable::default(), Instant::now());
+        let mut table = FlaggedTable::default();
+        let start = Instant::now();
         let posts = [
             (1, 0..10),
             (2, 0..1_100),
@@ -337,7 +340,8 @@ mod tests {
         ];
         for (round, (sender, tenants)) in (0..).zip(posts) {
             for tenant in tenants {
-                let (tenant, now) = (format!("{sender}-{tenant}"), start + round * LOG_INTERVAL);
+                let tenant = format!("{sender}-{tenant}");
+                let now = start + round * LOG_INTERVAL;
                 add_from(sender, &mut table, &tenant, 1, now);
             }
         }
@@ -350,7 +354,8 @@ mod tests {
 
     #[test]
     fn items_beyond_the_limit_lose_their_tenant_until_old_entries_have_gone() {
-        let (mut table, start) = (FlaggedTable::default(), Instant::now());
+        let mut table = FlaggedTable::default();
+        let start = Instant::now();
         for tenant in 0..2 * ENTRIES_MAX {
             add(&mut table, &tenant.to_string(), 1, start);
         }

@@ -91,7 +91,8 @@ pub fn plain_request(input: &[u8]) -> bool {
     let served = builder
         .half_close(true)
         .serve_connection(stream, service_fn(&note));
-    let (mut served, mut context) = (pin!(served), Context::from_waker(Waker::noop()));
+    let mut served = pin!(served);
+    let mut context = Context::from_waker(Waker::noop());
     let has_ended = (0..POLLS_MAX).any(|_| served.as_mut().poll(&mut context).is_ready());
     let line = format!("{} {} {}", plain.method, plain.path(), plain.query());
     let expected = [

@@ -90,7 +90,8 @@ async fn collect(
     let extension = started.elapsed().min(grouping.extension_max);
     let mut clock = interval_at(Instant::now() + extension + grouping.tick, grouping.tick);
     clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut ticks, mut idle_ticks) = (0, 0);
+    let mut ticks = 0;
+    let mut idle_ticks = 0;
     while !running.is_empty() && ticks < TICKS_MAX && idle_ticks < IDLE_TICKS_MAX {
         tokio::select! {
             biased;

@@ -230,7 +230,8 @@ impl Grant {
         tenants: impl Iterator<Item = CheckedTenant<'t>>,
     ) -> impl Iterator<Item = CheckedTenant<'t>> {
         let of_key = self.restricted().map(|key| {
-            let (mut sorted, mut searches) = (BTreeSet::new(), 0);
+            let mut sorted = BTreeSet::new();
+            let mut searches = 0;
             tenants.filter(move |name| {
                 searches += 1;
                 if searches == SEARCHES_MAX && key.tenants.len() > SHORT_LIST_MAX {

@@ -137,7 +137,8 @@ fn is_own(origin: &str, host: &str, own: Scheme) -> bool {
     let Some(place) = origin.get(own.prefix.len()..) else {
         return false;
     };
-    let ((theirs, their_port), (ours, our_port)) = (split_port(place), split_port(host));
+    let (theirs, their_port) = split_port(place);
+    let (ours, our_port) = split_port(host);
     let port = |port: &str| match port {
         "" => Some(own.port),
         port => port.parse().ok(),

@@ -88,7 +88,8 @@ impl ErrorLog {
         let request_id = String::from_utf8_lossy(id.as_bytes()).into_owned();
         let status = answer.status().as_u16();
         answer.headers_mut().insert(REQUEST_ID, id);
-        let (mut kind, mut detail) = (String::new(), String::new());
+        let mut kind = String::new();
+        let mut detail = String::new();
         if let Some(mut problem) = problem {
             problem.set_request_id(&request_id);
             (kind, detail) = problem.kind_and_detail();
@@ -268,7 +269,8 @@ mod tests {
 
     #[test]
     fn a_repeated_error_is_logged_once_a_second_with_its_count() {
-        let (mut seen, start) = (RecentFailures::default(), Instant::now());
+        let mut seen = RecentFailures::default();
+        let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let what = ("/items".to_owned(), "overloaded".to_owned());
         let other = ("/items".to_owned(), "not-ready".to_owned());

@@ -136,7 +136,9 @@ impl PlainHandler for FastPath {
     }
 
     async fn answer(&self, request: &Head, body: &[u8], caller: &Caller) -> Answer {
-        let (routes, method, headers) = (&self.routes, &request.method, &request.headers);
+        let routes = &self.routes;
+        let method = &request.method;
+        let headers = &request.headers;
         let (route, tenant) = routes.inner.index.find(method, request.path());
         let heads = Headers::of(headers);
         let Some(fast) = route.fast.filter(|_| self.takes(&heads, body, caller)) else {
@@ -161,7 +163,10 @@ impl PlainHandler for FastPath {
         let audited = audited(&grant, route.needed, caller, method, || {
             request.target.clone()
         });
-        let (app, grant, query, started) = (&self.app, &grant, request.query(), Instant::now());
+        let app = &self.app;
+        let grant = &grant;
+        let query = request.query();
+        let started = Instant::now();
         let answer = match handler {
             FastHandler::Post(kind) => {
                 let mut post = Post::new(app, grant, kind);

@@ -76,7 +76,8 @@ impl Routes {
         table: RouteTable<S>,
         state: S,
     ) -> Self {
-        let ((router, index), measures) = (table.split(), Arc::default());
+        let (router, index) = table.split();
+        let measures = Arc::default();
         let router =
             TowerToHyperService::new(with_common_layers(router, &measures).with_state(state));
         Self {

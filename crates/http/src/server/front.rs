@@ -46,7 +46,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: PlainHandler> Front<'_, S, H> {
         mut stop: Pin<&mut impl Future<Output = ()>>,
     ) -> io::Result<Option<Handover>> {
         input.reserve_exact(REQUEST_BYTES_MAX.saturating_sub(input.len()));
-        let (mut request, mut head) = (Head::default(), ResponseHead::default());
+        let mut request = Head::default();
+        let mut head = ResponseHead::default();
         // Reset only when it fires, so that a request does not touch the runtime's timers.
         let mut timer = pin!(sleep_until(deadline));
         loop {

@@ -121,7 +121,8 @@ pub async fn serve_meanwhile(endpoint: &Endpoint, routes: Routes, stop: BoxFutur
 }
 
 async fn accept_until(endpoint: &Endpoint, routes: Routes, mut stop: BoxFuture<'_, ()>) -> Open {
-    let (listener, limits) = (&endpoint.listener, endpoint.limits);
+    let listener = &endpoint.listener;
+    let limits = endpoint.limits;
     let address = listener.address();
     let terms = Terms {
         access: endpoint.access.clone(),
@@ -265,7 +266,8 @@ impl Open {
 
     fn remember(&mut self, caller: Caller, task: AbortHandle, permit: ConnectionPermit) {
         self.accepted += 1;
-        let (number, since) = (self.accepted, Instant::now());
+        let number = self.accepted;
+        let since = Instant::now();
         if permit.only_probes {
             self.probes.insert(number, (since, task.clone()));
         } else {

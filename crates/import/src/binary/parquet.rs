@@ -177,7 +177,8 @@ fn wanted(
                 continue;
             };
             let column = places.cells[*cell];
-            let (kind, name) = (&schema[column], &names[column]);
+            let kind = &schema[column];
+            let name = &names[column];
             let meaning = match (role, clock(kind)) {
                 (Role::Time, Some(clock)) if number > 0 => clock,
                 (Role::Time, _) => of_times(kind, name, rows)?,

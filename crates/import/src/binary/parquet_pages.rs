@@ -92,7 +92,8 @@ pub(super) fn open(
     if let Compression::ZSTD(_) = column.compression() {
         budget.charge(ZSTD_BYTES)?;
     }
-    let ((start, length), pace) = (column.byte_range(), Arc::<Pace>::default());
+    let (start, length) = column.byte_range();
+    let pace = Arc::<Pace>::default();
     let pages = Pages {
         // The number of rows matters only with a page index.
         pages: SerializedPageReader::new(file.clone(), column, 0, None)?,
@@ -128,7 +129,9 @@ fn declared_bytes(header: &[u8]) -> Option<usize> {
         }
         None
     };
-    let (_kind, unpacked, packed) = (field()?, field()?, field()?);
+    let _kind = field()?;
+    let unpacked = field()?;
+    let packed = field()?;
     Some(unpacked.max(packed))
 }
 

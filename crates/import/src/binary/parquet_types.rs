@@ -252,8 +252,10 @@ fn values<T: DataType>(
     level: i16,
     convert: impl Fn(&T::T, &mut usize) -> Value<'static> + 'static,
 ) -> Values {
-    let (mut levels, mut stored) = (Vec::new(), Vec::new());
-    let (mut rows, mut next) = (0..0, 0);
+    let mut levels = Vec::new();
+    let mut stored = Vec::new();
+    let mut rows = 0..0;
+    let mut next = 0;
     Box::new(move |room| {
         if rows.is_empty() {
             (rows, next) = (0..pace.read(&mut reader, &mut levels, &mut stored)?, 0);

@@ -129,7 +129,8 @@ fn read_sheet(book: &mut Workbook<'_>, rows: &mut Rows<'_>) -> Result<(), ReadEr
         times.set_epoch(epoch(book, options));
     }
     let mut formulas = vec![Formulas::default(); header.places.cells.len()];
-    let (mut tenants, hasher) = (Vec::new(), RandomState::new());
+    let mut tenants = Vec::new();
+    let hasher = RandomState::new();
     let ColumnMap { names, roles, .. } = header.places.clone();
     each_row(book, &sheet, skipped, options, &mut |record, extras| {
         rows.lines = record.line;
@@ -204,7 +205,8 @@ fn check_currencies(
     book.step.set(Step::Measured);
     let mut firsts = HashMap::new();
     while let Some((row, column, style)) = cells.next_style_id().map_err(damaged)? {
-        let (line, currency) = (u64::from(row) + 1, currencies[style].as_str());
+        let line = u64::from(row) + 1;
+        let currency = currencies[style].as_str();
         if currency.is_empty() || !amounts.contains(&(column as usize)) {
             continue;
         }
@@ -325,8 +327,10 @@ fn choose(
         let why = format!("it has more than {SHEETS_MAX} sheets; name one with --sheet");
         return Err(ReadError::File(why));
     }
-    let (mut chosen, mut fitting) = (None, Vec::new());
-    let (mut others, mut other_bytes) = (Vec::new(), 0);
+    let mut chosen = None;
+    let mut fitting = Vec::new();
+    let mut others = Vec::new();
+    let mut other_bytes = 0;
     for sheet in sheets {
         match top(book, &sheet, rows)? {
             (Some(first), above) => {
@@ -355,7 +359,8 @@ fn top(
     sheet: &str,
     rows: &Rows<'_>,
 ) -> Result<(Option<Record>, Vec<Record>), ReadError> {
-    let (mut first, mut above) = (None, Vec::new());
+    let mut first = None;
+    let mut above = Vec::new();
     let options = rows.options;
     each_row(
         book,
@@ -389,7 +394,8 @@ fn each_row(
     let epoch = epoch(book, options);
     book.step.set(Step::NextCell);
     let mut cells = book.xlsx.worksheet_cells_reader(sheet).map_err(damaged)?;
-    let (mut record, mut extras) = (Record::default(), Extras::default());
+    let mut record = Record::default();
+    let mut extras = Extras::default();
     let mut formula_bytes = 0;
     loop {
         book.step.set(Step::NextCell);

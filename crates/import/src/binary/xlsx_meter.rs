@@ -168,9 +168,11 @@ impl<'f> Metered<'f> {
     /// Unpacks and measures the current part up to the position `end`, or up to its own end.
     fn unpack(&mut self, end: u64, measure: Measure) -> io::Result<()> {
         let unpacker = self.unpacker.get_or_insert_with(|| Decompress::new(false));
-        let (mut packed, mut block) = ([0; READ_BYTES], vec![0; BLOCK_BYTES]);
+        let mut packed = [0; READ_BYTES];
+        let mut block = vec![0; BLOCK_BYTES];
         loop {
-            let (taken, given) = (unpacker.total_in(), unpacker.total_out());
+            let taken = unpacker.total_in();
+            let given = unpacker.total_out();
             let at = self.start + taken;
             let length = end.saturating_sub(at).min(READ_BYTES as u64) as usize;
             let length = self.file.read_at(&mut packed[..length], at)?;

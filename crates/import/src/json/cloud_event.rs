@@ -31,7 +31,8 @@ pub(super) fn key<'j>(object: &Members<'j>, role: Role, rows: &Rows<'_>) -> Opti
     let attribute = |name| find(object, name, role);
     match role {
         Role::Id if rows.wanted[0] == "id" => {
-            let (source, id) = (attribute("source"), attribute("id"));
+            let source = attribute("source");
+            let id = attribute("id");
             Some(match (source.filled(), id.filled()) {
                 (_, None) => id,
                 (Some(source), Some(id)) if !source.contains(&b' ') => {

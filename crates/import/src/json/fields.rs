@@ -104,7 +104,8 @@ impl Fields {
         // With flags for columns, the rows only happen to have a field of that name.
         rows.is_own_export = rows.options.as_posted()
             || has_values && rows.options.id_column.is_none() && rows.options.meters() == 0;
-        let (time, keys) = (rows.options.time_index(), rows.options.keys());
+        let time = rows.options.time_index();
+        let keys = rows.options.keys();
         if rows.options.has_id_from_row() {
             reading::hash(line, object, rows)?;
         }
@@ -243,7 +244,8 @@ fn key<'v, 'r: 'v>(
     object: &Members<'v>,
     rows: &mut Rows<'r>,
 ) -> Result<Value<'v>, ReadError> {
-    let (role, path) = (rows.options.role(at), rows.path);
+    let role = rows.options.role(at);
+    let path = rows.path;
     if rows.context.is_cloud_event
         && let Some(value) = cloud_event::key(object, role, rows)
     {

@@ -81,7 +81,8 @@ impl Splitter {
 
 /// Consumes the object with which the text begins; with `is_line`, at most up to the next LF.
 pub(super) fn read(text: &mut Buffer<'_>, is_line: bool) -> Result<Long, ReadError> {
-    let (mut splitter, mut copy) = (Splitter::default(), None);
+    let mut splitter = Splitter::default();
+    let mut copy = None;
     text.consume(text.buffered().len() - text.buffered().trim_ascii_start().len());
     let is_complete = loop {
         let bytes = text.buffered();

@@ -126,7 +126,8 @@ fn read_values(
     fields: &mut Fields,
     rows: &mut Rows<'_>,
 ) -> Result<(), ReadError> {
-    let (mut line, mut before) = (rows.lines + 1, 0);
+    let mut line = rows.lines + 1;
+    let mut before = 0;
     while let Some(byte) = text.peek(0)? {
         let is_pair = (before, byte) == (b'\r', b'\n');
         before = byte;
@@ -160,8 +161,10 @@ fn read_value(
     fields: &mut Fields,
     rows: &mut Rows<'_>,
 ) -> Result<(), ReadError> {
-    let (line, mut scanner) = (rows.lines, Scanner::default());
-    let (mut seen, mut is_too_long) = (0, false);
+    let line = rows.lines;
+    let mut scanner = Scanner::default();
+    let mut seen = 0;
+    let mut is_too_long = false;
     let end = loop {
         let end = scanner.end(&text.buffered()[seen..]).map(|end| seen + end);
         let is_long = end.unwrap_or(text.buffered().len()) > ROW_BYTES_MAX;
@@ -211,7 +214,8 @@ fn read_long(
     fields: &mut Fields,
     rows: &mut Rows<'_>,
 ) -> Result<bool, ReadError> {
-    let (line, long) = (rows.lines, long::read(text, is_line)?);
+    let line = rows.lines;
+    let long = long::read(text, is_line)?;
     if !is_line && !long.is_complete {
         return Err(unfinished(line, "the JSON value that begins here"));
     }

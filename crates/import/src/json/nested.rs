@@ -37,7 +37,8 @@ pub(super) fn find_nested(object: &Members<'_>, rows: &Rows<'_>) -> Vec<Nested> 
     {
         let has_cells = |json| members(json).is_ok_and(|cells| !cells[0].1.starts_with('{'));
         if has_cells(object[0].1) {
-            let (path, kind) = (String::new(), Kind::Columns);
+            let path = String::new();
+            let kind = Kind::Columns;
             return vec![Nested { path, kind }];
         }
     }
@@ -53,7 +54,8 @@ fn search(
     found: &mut Vec<Nested>,
 ) {
     if is_keyed(object, depth == 0 || names_rows(path), rows) {
-        let (path, kind) = (path.to_owned(), Kind::Keyed);
+        let path = path.to_owned();
+        let kind = Kind::Keyed;
         return found.push(Nested { path, kind });
     }
     for (name, json) in object

@@ -35,7 +35,8 @@ impl More {
         object: &Members<'v>,
         rows: &Rows<'r>,
     ) -> Vec<Value<'v>> {
-        let (keys, path) = (rows.options.keys(), rows.path);
+        let keys = rows.options.keys();
+        let path = rows.path;
         self.seen.resize(rows.wanted.len() - keys, false);
         let values = (keys..).zip(&mut self.seen).map(|(at, seen)| {
             let value = match find(object, rows.wanted[at], rows.options.role(at)) {
@@ -86,7 +87,8 @@ impl More {
     pub(super) fn finish(self, rows: &mut Rows<'_>) -> Result<(), ReadError> {
         for (at, line, why) in self.unseen.iter().flatten() {
             if !self.seen[*at] {
-                let (line, name) = (*line, rows.wanted[rows.options.keys() + at]);
+                let line = *line;
+                let name = rows.wanted[rows.options.keys() + at];
                 rows.tell(Event::NoField { line, name, why })?;
             }
         }

@@ -27,7 +27,8 @@ fn names(object: &Members<'_>) -> Vec<String> {
 }
 
 pub(super) fn missing(path: &str, object: &Members<'_>, rows: &Rows<'_>) -> String {
-    let (own, nested) = (names(object), find_nested(object, rows));
+    let own = names(object);
+    let nested = find_nested(object, rows);
     if nested.is_empty() || is_row(object, rows) {
         return hint::missing("the row has no field", path, &own, rows);
     }

@@ -36,7 +36,8 @@ fn is_own_export(names: &[String]) -> bool {
     let plain = names
         .iter()
         .map(|name| name.trim_start_matches(BYTE_ORDER_MARK));
-    let (is_list, names) = (lists_readings(names), Vec::from_iter(plain));
+    let is_list = lists_readings(names);
+    let names = Vec::from_iter(plain);
     let grouped = names.strip_prefix(&["tenant"]).unwrap_or(&names);
     let grouped = grouped.strip_suffix(&["of"]).unwrap_or(grouped);
     is_list

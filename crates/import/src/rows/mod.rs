@@ -136,7 +136,8 @@ impl<'a> Rows<'a> {
 
     /// Notes what the file calls the wanted columns.
     pub(crate) fn name_columns(&mut self, mut names: Vec<String>) {
-        let (keys, readings) = (self.options.keys(), self.options.readings.as_ref());
+        let keys = self.options.keys();
+        let readings = self.options.readings.as_ref();
         names.pop_if(|_| readings.is_some_and(|readings| readings.revision_column.is_some()));
         self.detected.dimension_columns = names.split_off(keys + self.options.meters());
         self.detected.value_columns = names.split_off(keys);
@@ -186,10 +187,8 @@ impl<'a> Rows<'a> {
     /// Sets the format, notes a currency in the file's path, and sends `Event::Detected`.
     pub(crate) fn begin(&mut self, format: Format) -> Result<(), ReadError> {
         self.detected.format = format.name();
-        let (path, names) = (
-            self.path,
-            Vec::from_iter(self.path.names().map(str::to_owned)),
-        );
+        let path = self.path;
+        let names = Vec::from_iter(self.path.names().map(str::to_owned));
         if let Some(at) = self.currency_column(&names) {
             self.note_currency(&path.value(&names[at]));
         }
@@ -232,7 +231,8 @@ impl<'a> Rows<'a> {
     ) -> Result<(), ReadError> {
         let tenant = self.options.tenant.is_none().then(|| value(1));
         let time = self.options.time_index().map(&value);
-        let (tenant, time) = (tenant.as_ref(), time.as_ref());
+        let tenant = tenant.as_ref();
+        let time = time.as_ref();
         let more = Vec::from_iter((self.options.keys()..self.wanted.len()).map(&value));
         self.item(
             line,
@@ -353,7 +353,8 @@ impl<'a> Rows<'a> {
     }
 
     fn check_tenant_in_path(&mut self, line: u64, tenant: &str) -> Result<(), ReadError> {
-        let (path, is_given) = (self.path, self.options.tenant.is_some());
+        let path = self.path;
+        let is_given = self.options.tenant.is_some();
         let in_path = path.value(if is_given { "tenant" } else { self.wanted[1] });
         match in_path.filled().filter(|name| *name != tenant.as_bytes()) {
             Some(other) if is_given => self.warn(line, Warning::MergedTenant, other),
@@ -431,7 +432,8 @@ impl<'a> Rows<'a> {
     }
 
     fn tell_end(&mut self) -> Result<(), ReadError> {
-        let (lines, trimmed) = (self.lines, self.trimmed);
+        let lines = self.lines;
+        let trimmed = self.trimmed;
         let waiting = self.backlog.as_ref().map_or(0, |backlog| backlog.len);
         self.tell(Event::End {
             lines,

@@ -200,7 +200,8 @@ impl Rows<'_> {
         at: usize,
         value: &Value<'_>,
     ) -> Result<Option<(Decimal, &'static str)>, Misread> {
-        let (column, refused) = (self.options.keys() + at, |why| Err(Misread::Cell(why)));
+        let column = self.options.keys() + at;
+        let refused = |why| Err(Misread::Cell(why));
         let text = match value {
             _ if self.is_null(column, value) => return Ok(None),
             Value::Null | Value::Missing | Value::Joined(_) => return Ok(None),

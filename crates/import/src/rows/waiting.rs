@@ -125,10 +125,8 @@ impl Rows<'_> {
         let Some(backlog) = self.backlog.take() else {
             return Ok(());
         };
-        let (mut rows, current) = (
-            backlog.replay().map_err(no_copy)?,
-            std::mem::take(&mut self.context),
-        );
+        let mut rows = backlog.replay().map_err(no_copy)?;
+        let current = std::mem::take(&mut self.context);
         let mut values = vec![Value::Missing; self.wanted.len()];
         while let Some((line, context)) = rows.next(&mut values).map_err(no_copy)? {
             self.context = context;

@@ -75,16 +75,16 @@ impl DateSurvey {
             return None;
         }
         let start = Range::find(cell).map(|range| range.start_text());
-        let (text, witness) = (start.as_deref().unwrap_or(cell), || {
-            Witness::new(line, cell)
-        });
+        let text = start.as_deref().unwrap_or(cell);
+        let witness = || Witness::new(line, cell);
         match self {
             Self::Unknown if needs_no_format(text) => *self = Self::Done,
             Self::Unknown => {
                 let mut formats = fitting(text);
                 formats.retain(|format| read(format, text).is_some());
                 if !formats.is_empty() {
-                    let (first, doubt) = (witness(), None);
+                    let first = witness();
+                    let doubt = None;
                     *self = Self::Open {
                         formats,
                         first,
@@ -162,7 +162,8 @@ impl DateSurvey {
         let Self::Given { swapped, against } = self else {
             return None;
         };
-        let (witness, flag) = (against.clone()?, flag(swapped));
+        let witness = against.clone()?;
+        let flag = flag(swapped);
         Some(Decision { witness, flag })
     }
 }

@@ -31,7 +31,8 @@ impl RangeSurvey {
         let Some(range) = Range::find(text) else {
             return;
         };
-        let (witness, minutes) = (|| Witness::new(line, text), range.minutes());
+        let witness = || Witness::new(line, text);
+        let minutes = range.minutes();
         let (_, end, length) = self
             .first
             .get_or_insert_with(|| (witness(), range.end, minutes));
@@ -50,7 +51,8 @@ impl RangeSurvey {
 
     pub(super) fn settle(&mut self, extent: Extent) -> Option<(TimeSuffix, Decision)> {
         self.first.as_ref()?;
-        let (ends_vary, lengths_vary) = (self.has_other_end, self.has_other_length);
+        let ends_vary = self.has_other_end;
+        let lengths_vary = self.has_other_length;
         let suffix = match extent {
             _ if self.proof.is_some() => TimeSuffix::Range,
             Extent::StartOfFile => return None,

@@ -196,7 +196,8 @@ impl Parser<'_> {
             }
             at += 1;
         }
-        let (end, lines) = (self.after_spaces(at), line_ends(&self.text[opened..at]));
+        let end = self.after_spaces(at);
+        let lines = line_ends(&self.text[opened..at]);
         record.trimmed |= end > at;
         self.lines += lines;
         match self.byte(end)? {

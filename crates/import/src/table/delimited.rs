@@ -110,7 +110,8 @@ impl RowFormat {
         extent: Extent,
         rows: &Rows<'_>,
     ) -> Result<usize, ReadError> {
-        let (mut offset, mut record) = (extent.bytes, Record::default());
+        let mut offset = extent.bytes;
+        let mut record = Record::default();
         let mut may_be_grouped = self.may_be_grouped(first, rows);
         for _ in 0..if rows.is_pipe() { 1 } else { AGREEING_ROWS } {
             if offset > ROW_BYTES_MAX || text.peek(offset)?.is_none() {

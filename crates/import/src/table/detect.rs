@@ -76,7 +76,9 @@ pub(crate) fn row_format(
         .into_iter()
         .map(|delimiter| (delimiter, Vec::new()))
         .collect();
-    let (mut offset, mut line, mut searched) = (0, rows.lines, 0);
+    let mut offset = 0;
+    let mut line = rows.lines;
+    let mut searched = 0;
     let mut fields = None;
     while searched < SEARCHED_MAX && offset < ROW_BYTES_MAX && text.peek(offset)?.is_some() {
         if may_be_json && json::begins_at(text, offset)? {
@@ -251,9 +253,11 @@ fn without_header(
     delimiters: &[u8],
     rows: &mut Rows<'_>,
 ) -> Result<RowFormat, ReadError> {
-    let (line, end) = (rows.lines + 1, line_end(text, 0)?);
+    let line = rows.lines + 1;
+    let end = line_end(text, 0)?;
     let has_lf = text.buffered()[..end].ends_with(b"\n");
-    let (mut readings, mut fault) = (Vec::new(), String::new());
+    let mut readings = Vec::new();
+    let mut fault = String::new();
     if rows.options.format.is_none() && text.buffered().starts_with(b"[") {
         let why = "this looks like a JSON array of values; take them out with jq -r '.[]', or use \
                    --format csv if it is none (before 1.7, jq rounds long numbers)";

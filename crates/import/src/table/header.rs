@@ -210,7 +210,9 @@ impl Header {
         cell: impl Fn(usize, Role) -> Value<'v>,
         rows: &mut Rows<'_>,
     ) -> Result<(), ReadError> {
-        let (line, options, places) = (record.line, rows.options, &self.places);
+        let line = record.line;
+        let options = rows.options;
+        let places = &self.places;
         let name = |at: usize| match self.record.cell(at) {
             _ if options.no_header => Cow::from((at + 1).to_string()),
             name => String::from_utf8_lossy(name),

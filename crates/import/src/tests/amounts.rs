@@ -75,7 +75,8 @@ fn a_point_before_three_digits_is_decimal_except_in_a_spreadsheets_export() {
 
 #[test]
 fn a_pipe_waits_from_its_first_doubtful_amount() {
-    let (content, stopped) = (rows(';', "7 3.000 8"), "! the reading was stopped");
+    let content = rows(';', "7 3.000 8");
+    let stopped = "! the reading was stopped";
     let open = |content: &str| events(content.as_bytes().chain(Stopped), WORDS);
     assert_eq!(open(&content), ["a@t 7", "3 waits", stopped]);
     let told = [

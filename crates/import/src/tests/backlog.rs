@@ -64,10 +64,8 @@ fn every_kind_of_value_and_context_comes_back_from_the_disk() {
         backlog.begin_row(line, &context(line)).unwrap();
         values.iter().for_each(|value| backlog.add(value).unwrap());
     }
-    let (mut rows, mut read) = (
-        backlog.replay().unwrap(),
-        vec![Value::Missing; values.len()],
-    );
+    let mut rows = backlog.replay().unwrap();
+    let mut read = vec![Value::Missing; values.len()];
     for line in 0..1_000 {
         assert!(
             rows.next(&mut read).unwrap() == Some((line, context(line))),

@@ -227,11 +227,10 @@ fn other_quoting_is_read_on_request() {
 
 #[test]
 fn a_delimiter_may_end_every_row_or_the_header_but_a_shifted_row_is_invalid() {
-    let (both, extra) = (
-        &["a@t 1", "b@t 2"][..],
-        "wrong number of fields: 3 instead of 2…",
-    );
-    let (second, third) = (format!("2: {extra}"), format!("3: {extra}"));
+    let both = &["a@t 1", "b@t 2"][..];
+    let extra = "wrong number of fields: 3 instead of 2…";
+    let second = format!("2: {extra}");
+    let third = format!("3: {extra}");
     for (content, told) in [
         ("id,n\na,1,\nb,2,\n", both),
         ("id,n,\na,1\nb,2\n", both),

@@ -35,7 +35,8 @@ mod xlsx {
         let link = |id: usize, kind: &str, to: &str| {
             format!(r#"<Relationship Id="{id}" Type="/relationships/{kind}" Target="{to}"/>"#)
         };
-        let (mut links, mut list) = (String::new(), String::new());
+        let mut links = String::new();
+        let mut list = String::new();
         for (id, rows) in sheets.iter().enumerate() {
             links += &link(id, "worksheet", &format!("{id}.xml"));
             list += &format!(r#"<sheet name="s{id}" r:id="{id}"/>"#);
@@ -66,7 +67,8 @@ mod xlsx {
 
     #[test]
     fn a_row_of_more_than_a_mebibyte_is_invalid() {
-        let (cell, texts) = ("<c t=\"s\"><v>0</v></c>", texts(&"x".repeat(32_767), 1));
+        let cell = "<c t=\"s\"><v>0</v></c>";
+        let texts = texts(&"x".repeat(32_767), 1);
         assert_eq!(read(&[table(&cell.repeat(32), "")], &texts), ["1@a", "2@a"]);
         assert_eq!(
             read(&[table(&cell.repeat(33), "")], &texts),

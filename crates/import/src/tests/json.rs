@@ -121,7 +121,8 @@ fn an_array_may_be_longer_than_a_row_but_must_end() {
 
 #[test]
 fn no_command_is_suggested_for_an_object_with_rows_inside() {
-    let (a, b) = (r#"{"id":1,"tenant":"a"}"#, r#"{"id":3,"tenant":"a","x":0}"#);
+    let a = r#"{"id":1,"tenant":"a"}"#;
+    let b = r#"{"id":3,"tenant":"a","x":0}"#;
     for (shape, advice) in [
         (r#"{"0":A,"2":B}"#, "array_values()"),
         (r#"{"ann":A,"bob":B,"org":"a"}"#, "array_values()"),
@@ -232,7 +233,9 @@ fn an_empty_array_is_no_dimensions() {
 fn a_suggested_command_keeps_all_arguments() {
     for (count, files) in [(3, "load f0 f1 f2 --id"), (21, "load FILES --id")] {
         let arguments = Vec::from_iter((0..count).map(|at| format!("f{at}")));
-        let (name, bytes, file) = ("f1", Box::new(&b"user,org\n1,a\n"[..]), None);
+        let name = "f1";
+        let bytes = Box::new(&b"user,org\n1,a\n"[..]);
+        let file = None;
         let input = Input { name, bytes, file };
         let read = read(input, None, &arguments, &options(""), &mut |_| Ok(()));
         let told = read.unwrap_err().to_string();

@@ -182,7 +182,8 @@ fn check_file(content: impl AsRef<[u8]>, words: &str, expected: &[&str]) {
 #[track_caller]
 fn check(content: impl AsRef<[u8]>, words: &str, expected: &[&str]) {
     let content = content.as_ref();
-    let (told, shown) = (events(content, words), quote::shown(content));
+    let told = events(content, words);
+    let shown = quote::shown(content);
     compare(content, &told, expected);
     if content.len() < 10_000 {
         assert_eq!(
@@ -253,10 +254,8 @@ fn a_value_that_stands_for_others_is_invalid_unless_it_is_literal_or_null() {
         (&["M\u{fffd}ller"], Suspect::Undecoded),
     ] {
         for value in values {
-            let (rows, why) = (
-                format!("id;tenant\n{value};a\nb;{value}\n"),
-                kind.message(value),
-            );
+            let rows = format!("id;tenant\n{value};a\nb;{value}\n");
+            let why = kind.message(value);
             let told = [&*format!("2: id {why}"), &format!("3: tenant {why}")];
             check(&rows, "", &told);
             check(&rows, "literal=other", &told);

@@ -98,16 +98,16 @@ fn both_orders_refuse_a_file_and_make_a_row_of_a_pipe_invalid() {
         &format!("3: {why}"),
     ];
     check_times(&times, "tz=UTC", &told);
-    let (times, told) = (
-        ["1746100800", "01/05/2025"],
-        "3: time \"01/05/2025\" is neither…",
-    );
+    let times = ["1746100800", "01/05/2025"];
+    let told = "3: time \"01/05/2025\" is neither…";
     check_times(&times, "tz=UTC", &[super::times::NOON, told]);
 }
 
 #[test]
 fn a_file_that_only_the_swapped_format_fits_is_refused() {
-    let (either, american, european) = ("05/01/2025", "05/13/2025", "13/05/2025");
+    let either = "05/01/2025";
+    let american = "05/13/2025";
+    let european = "13/05/2025";
     for (format, times, swapped) in [
         ("%d/%m/%Y", &[either, "never", american][..], "%m/%d/%Y"),
         ("%-m/%-d/%Y", &[either, either, european], "%-d/%-m/%Y"),

@@ -161,7 +161,8 @@ fn the_files_of_a_table_with_a_log_are_refused() {
         let entry = format!("o/t/{log}/0");
         let files = [("o/s/a", "id\n1\n"), ("o/t/D=1/a", "id\n2\n"), (&entry, "")];
         let why = format!("! it belongs to a table with the log {log}, …name its current files");
-        let (dir, told) = (folder(&files), ["1@a", &why]);
+        let dir = folder(&files);
+        let told = ["1@a", &why];
         compare(b"o", &events_below(&dir, "o", "for=a"), &told);
         for below in ["o/t", "o/t/", "o/t/D=1"] {
             compare(
@@ -177,7 +178,8 @@ fn the_files_of_a_table_with_a_log_are_refused() {
 
 #[test]
 fn a_part_is_skipped_only_if_its_name_is_a_companions_and_it_lacks_the_columns() {
-    let (prose, skipped) = ("# Usage\n\nExported in May, by tenant.\n", "1? Skipped");
+    let prose = "# Usage\n\nExported in May, by tenant.\n";
+    let skipped = "1? Skipped";
     for (name, content, told) in [
         ("README.md", prose, skipped),
         ("readme.txt", prose, skipped),

@@ -127,10 +127,8 @@ fn a_rounded_amount_is_invalid_unless_it_is_literal() {
 
 #[test]
 fn a_null_leaves_out_its_value_alone() {
-    let (rows, words) = (
-        "id,n,m,k\na,1,,x\nb,NA,2,NA\nc,,,\n",
-        "for=t value=n value=m by=k",
-    );
+    let rows = "id,n,m,k\na,1,,x\nb,NA,2,NA\nc,,,\n";
+    let words = "for=t value=n value=m by=k";
     let told = ["a@t 1 _ [x]", "b@t _ 2 []", "null"];
     check(rows, &format!("{words} null= null=NA"), &told);
     let told = ["a@t 1 _ [x]", "3: value \"NA\" of \"n\" is no…", "4: …"];
@@ -361,7 +359,8 @@ fn a_sheet_has_numbers_beside_text() {
 fn a_row_in_the_form_of_a_post_is_read_whole_or_not_at_all() {
     const WORDS: &str = "posted time=time";
     let row = |rest: &str| format!(r#"{{"tenant":"t","time":"2025-05-01T12:00:00.25Z",{rest}}}"#);
-    let (large, wide) = ("9".repeat(20), "é".repeat(256));
+    let large = "9".repeat(20);
+    let wide = "é".repeat(256);
     let full = row(&format!(
         r#""id":"NULL","revision":9223372036854775807,"values":{{"a":"1.137","b":null,"c":{large}}},
         "dimensions":{{"m":"{wide}","n":"","o":true}}"#

@@ -59,7 +59,9 @@ fn rows_on_disk_are_numbered_like_those_in_memory() {
         (60_000..270_000, 1),
         (0..270_000, 89),
     ];
-    let (mut ids, mut earlier, mut own) = (RowIds::default(), HashMap::new(), HashMap::new());
+    let mut ids = RowIds::default();
+    let mut earlier = HashMap::new();
+    let mut own = HashMap::new();
     for (file, (rows, step)) in (0..).zip(files) {
         if file == 2 {
             ids.end_argument();

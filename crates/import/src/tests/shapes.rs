@@ -44,7 +44,8 @@ fn cloud_events_are_read_as_the_route_reads_them() {
 
 #[test]
 fn cloud_events_that_are_valid_by_columns_stay_so_with_a_warning() {
-    let (event, with_tenant) = (cloud_event(""), cloud_event(",\"tenant\":\"acme\""));
+    let event = cloud_event("");
+    let with_tenant = cloud_event(",\"tenant\":\"acme\"");
     let warned = ["1? CloudEvent", "1@acme"];
     check(&event, "for=acme", &warned);
     check(&event, "tenant=subject", &warned);
@@ -66,10 +67,8 @@ fn cloud_events_that_are_valid_by_columns_stay_so_with_a_warning() {
 
 #[test]
 fn the_rows_may_be_in_the_only_array_of_an_object() {
-    let (a, b) = (
-        "{\"id\":1,\"tenant\":\"café\"}",
-        "{\"id\":2,\"tenant\":\"café\"}",
-    );
+    let a = "{\"id\":1,\"tenant\":\"café\"}";
+    let b = "{\"id\":2,\"tenant\":\"café\"}";
     for shape in [
         "{\"Records\":[A,B]}",
         "{\"id\":\"page\",\"meta\":{\"n\":[1]},\"data\":[A,B],\"next\":null}",
@@ -112,7 +111,8 @@ fn the_array_of_a_row_is_not_read() {
             .map(|fields| format!("{{{fields}{inner}}}\n"))
             .collect()
     };
-    let (null, valid) = (r#""id":null,"#, r#""id":"u","#);
+    let null = r#""id":null,"#;
+    let valid = r#""id":"u","#;
     for (own, words, told) in [
         (
             &[null, valid, null][..],
@@ -146,7 +146,8 @@ fn the_array_of_a_row_is_not_read() {
         "for=a null=",
         &["x@a", "u@a", "null"],
     );
-    let (event, plain) = (cloud_event(""), "{\"id\":1,\"tenant\":\"a\"}\n");
+    let event = cloud_event("");
+    let plain = "{\"id\":1,\"tenant\":\"a\"}\n";
     let told = [ROUTE, "1@a", "3? CloudEvent", "null"];
     check(format!("{event}{plain}{event}"), "null=", &told);
     let told = ["x@a", "2? SeveralArrays", "x@a"];

@@ -242,7 +242,8 @@ fn several_columns_are_one_time_unless_one_has_the_whole_name() {
 #[test]
 #[cfg_attr(not(feature = "xlsx"), ignore = "needs the feature xlsx")]
 fn the_times_of_a_sheet_are_what_it_shows() {
-    let (midnight, last) = ("a@t 2025-05-01T00:00:00Z", "a@t 2025-05-01T23:59:59Z");
+    let midnight = "a@t 2025-05-01T00:00:00Z";
+    let last = "a@t 2025-05-01T23:59:59Z";
     check(CELLS, "for=t time=at tz=UTC", &[midnight, NOON, NOON]);
     check(
         CELLS,
@@ -257,7 +258,8 @@ fn the_times_of_a_sheet_are_what_it_shows() {
 #[test]
 #[cfg_attr(not(feature = "parquet"), ignore = "needs the feature parquet")]
 fn parquet_has_times_in_json_and_in_two_columns() {
-    let (ann, null) = ("ann@t 2025-05-01T12:00:00Z", "2: time is null");
+    let ann = "ann@t 2025-05-01T12:00:00Z";
+    let null = "2: time is null";
     let told = [ann, null, "cyd@t 2025-05-01T23:59:59Z"];
     check(PARQUET, "for=t time=day,clock tz=UTC", &told);
     let told = [ann, "bob@t 2025-05-01T12:00:00Z", "3: time is null"];
@@ -266,7 +268,8 @@ fn parquet_has_times_in_json_and_in_two_columns() {
 
 #[test]
 fn a_zone_that_no_time_needs_is_pointed_out() {
-    let (unix, local) = ("1746100800", "2025-05-01 14:00");
+    let unix = "1746100800";
+    let local = "2025-05-01 14:00";
     check_times(
         &[unix],
         &format!("unused {BERLIN}"),

@@ -186,7 +186,8 @@ fn json_has_times_as_text_or_any_number_at_a_path() {
 #[test]
 #[cfg_attr(not(feature = "parquet"), ignore = "needs the feature parquet")]
 fn parquet_tells_whether_its_times_are_local() {
-    let (null, early) = ("2: time is null", "3: time …is %y");
+    let null = "2: time is null";
+    let early = "3: time …is %y";
     for (column, first) in [
         ("utc_ms", NOON),
         ("berlin_us", NOON),

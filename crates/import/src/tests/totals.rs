@@ -27,10 +27,8 @@ fn a_row_without_a_time_is_left_out_wherever_it_stands_if_it_has_no_amount_or_th
             (3, "a,@,,40|_|b,@,,2.5"),
             (4, "a,@,,40|b,@,,2.5|_"),
         ] {
-            let (content, warning) = (
-                table(&rows.replace('_', undated)),
-                format!("{line}? Totals"),
-            );
+            let content = table(&rows.replace('_', undated));
+            let warning = format!("{line}? Totals");
             let told = [ROWS[0], ROWS[1], &warning, "null"];
             check(&content, WORDS, &told);
             check_file(&content, WORDS, &told);

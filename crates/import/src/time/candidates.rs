@@ -64,7 +64,8 @@ fn separated_like(text: &str, date: &str) -> String {
 /// For each way to read the date in `text`, the simplest common format that parses it.
 pub(crate) fn fitting(text: &str) -> Vec<TimeFormat> {
     let text = &*plain(text);
-    let (mut formats, mut orders) = (Vec::new(), Vec::new());
+    let mut formats = Vec::new();
+    let mut orders = Vec::new();
     for date in DATES.map(|date| separated_like(text, date)) {
         let order = date.replace(|letter: char| !letter.is_ascii_alphabetic(), "");
         if orders.contains(&order) || !begins_with(&date, text) {

@@ -220,7 +220,8 @@ impl TimeFormat {
         let Some(place) = zone else {
             return Ok((parse(pattern)?, is_utc.then_some(Zone::Utc)));
         };
-        let (before, after) = (&pattern[..place.start], &pattern[place.end..]);
+        let before = &pattern[..place.start];
+        let after = &pattern[place.end..];
         let (_, start) =
             BrokenDownTime::parse_prefix(before, text).map_err(|error| cause(&error))?;
         let word = zone_word(text.get(start..).unwrap_or_default(), after);
@@ -252,7 +253,9 @@ fn swapped(format: &str) -> Option<String> {
     if matches!(order[..], ['F', ..] | ['Y' | 'y', 'm', ..]) {
         return None;
     }
-    let (mut text, mut done, mut found) = (String::new(), 0, (false, false));
+    let mut text = String::new();
+    let mut done = 0;
+    let mut found = (false, false);
     for (place, letter) in directives(format) {
         let flagged = &format[place.start..place.end - 1];
         let (other, is_day, is_month) = match letter {
@@ -293,7 +296,8 @@ fn names_utc(format: &str) -> bool {
     names
         .flat_map(|name| literal.match_indices(name))
         .any(|(at, name)| {
-            let (before, after) = (&literal[..at], &literal[at + name.len()..]);
+            let before = &literal[..at];
+            let after = &literal[at + name.len()..];
             let offset = after.trim_start().strip_prefix(['+', '-']).unwrap_or("");
             let is_shifted = offset
                 .trim_start_matches(['0', ':'])

@@ -68,7 +68,8 @@ async fn race(
             Ok((address, stream))
         })
     };
-    let (mut untried, mut attempts) = (addresses.iter().copied(), FuturesUnordered::new());
+    let mut untried = addresses.iter().copied();
+    let mut attempts = FuturesUnordered::new();
     let mut failure = BrokerError::undone("the broker's name has no address");
     loop {
         attempts.extend(untried.next().map(attempt));
@@ -137,7 +138,8 @@ mod tests {
 
     #[tokio::test]
     async fn addresses_that_drop_packets_or_refuse_do_not_hide_the_last() {
-        let ((silent, _kept), (refusing, _bound)) = (dropping().await, closed());
+        let (silent, _kept) = dropping().await;
+        let (refusing, _bound) = closed();
         let live = greeting(b"+").await;
         let reached = reach(vec![silent, refusing, silent, live], NEVER, handshake);
         assert_eq!(
@@ -150,14 +152,16 @@ mod tests {
 
     #[tokio::test]
     async fn an_address_that_accepts_and_hangs_has_a_timeout_of_its_own() {
-        let (hanging, live) = (greeting(b"").await, greeting(b"+").await);
+        let hanging = greeting(b"").await;
+        let live = greeting(b"+").await;
         let reached = reach(vec![hanging, live], Duration::from_secs(2), handshake).await;
         assert_eq!(reached, Ok(live));
     }
 
     #[tokio::test]
     async fn a_refused_login_is_reported_rather_than_a_closed_port() {
-        let ((refusing, _bound), strict) = (closed(), greeting(b"-").await);
+        let (refusing, _bound) = closed();
+        let strict = greeting(b"-").await;
         for addresses in [vec![strict, refusing], vec![refusing, strict]] {
             let reached = reach(addresses, NEVER, handshake).await;
             assert_eq!(reached, Err(BrokerError::undone("wrong password")));

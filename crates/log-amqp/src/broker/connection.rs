@@ -98,7 +98,8 @@ pub(crate) async fn publish_to_exchanges(
         .map(|name| ShortString::from(name.as_str()))
     {
         let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
-        let (key, options) = (ShortString::default(), BasicPublishOptions::default());
+        let key = ShortString::default();
+        let options = BasicPublishOptions::default();
         let published = channel.basic_publish(exchange, key, options, bytes, properties);
         let confirmation = timed(async { published.await?.await }).await?;
         if !matches!(confirmation, Confirmation::Ack(_)) {
@@ -181,7 +182,8 @@ impl Dialer {
 
     /// Records an error of the broker until [`clear_error`](Self::clear_error) clears it.
     pub(crate) fn set_error(&self, error: &BrokerError) {
-        let (health, text) = (&self.options.health, error.to_string());
+        let health = &self.options.health;
+        let text = error.to_string();
         match error {
             BrokerError::QueueTimeout { .. } => health.note_queue_timeout(&self.purpose, text),
             _ => health.note(&self.purpose, text),
@@ -268,7 +270,8 @@ pub(crate) async fn connect(
     uri.query.heartbeat = Some(options.heartbeat.as_secs().clamp(1, 600) as u16);
     let name = format!("{} {purpose}", options.prefix);
     let properties = ConnectionProperties::default().with_connection_name(name.into());
-    let (limit, window) = (options.connect_timeout, Arc::<ReadWindow>::default());
+    let limit = options.connect_timeout;
+    let window = Arc::<ReadWindow>::default();
     #[cfg(feature = "tls")]
     let connection =
         super::transport::open(uri, properties, authorities.as_deref(), limit, &window).await?;

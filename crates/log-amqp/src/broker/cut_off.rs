@@ -87,7 +87,8 @@ impl Broker {
     /// A node answers declarations of what exists by itself, but not even a repeated binding.
     async fn bind_marker_to_itself(&mut self) -> Result<(), BrokerError> {
         let marker = ShortString::from(self.names.marker(&Marker::Founded));
-        let (key, options) = (ShortString::default(), ExchangeBindOptions::default());
+        let key = ShortString::default();
+        let options = ExchangeBindOptions::default();
         let channel = self.channel().await?;
         let bound =
             channel.exchange_bind(marker.clone(), marker, key, options, FieldTable::default());

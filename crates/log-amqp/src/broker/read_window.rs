@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn reading_pauses_until_the_window_is_renewed_or_abandoned() {
-        let (window, context) = (ReadWindow::default(), Context::from_waker(Waker::noop()));
+        let window = ReadWindow::default();
+        let context = Context::from_waker(Waker::noop());
         let state = || window.poll_open(&context).map(|open| open.is_ok());
         window.spend(usize::MAX);
         assert_eq!(state(), Poll::Ready(true));

@@ -300,7 +300,8 @@ impl Broker {
     /// holder's connection closes. If the holder's broker node is lost, RabbitMQ 4 keeps the queue
     /// as an orphan, which looks like a held lock. So a long wait is reported with the repair.
     pub(crate) async fn lock_named(&mut self, name: String) -> Result<(), BrokerError> {
-        let (began, purpose) = (Instant::now(), format!("waiting for {name}"));
+        let began = Instant::now();
+        let purpose = format!("waiting for {name}");
         let mut is_logged = false;
         while !self.try_lock(&name).await? {
             if began.elapsed() >= LOCK_REPORTED_AFTER {

@@ -57,7 +57,8 @@ pub(super) fn open(
         let name = (host(&uri).to_owned(), uri.authority.port);
         let found = within(limit, lookup_host(name).map_err(socket_error)).await?;
         let first_byte = Arc::new(OnceLock::new());
-        let (has_tls, answered) = (tls.is_some(), Arc::clone(&first_byte));
+        let has_tls = tls.is_some();
+        let answered = Arc::clone(&first_byte);
         let handshake = move |stream| {
             let socket = Windowed {
                 stream,

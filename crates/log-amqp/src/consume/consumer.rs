@@ -137,7 +137,8 @@ impl AmqpDeliveries {
     }
 
     fn take_batches(&mut self) -> (Vec<Arc<Batch>>, Option<Acker>) {
-        let (mut batches, mut last) = (Vec::new(), None);
+        let mut batches = Vec::new();
+        let mut last = None;
         let mut bytes_taken = 0;
         while let Some(SessionItem::Batch { bytes, .. }) = self.waiting.front() {
             if !fits(batches.len(), bytes_taken, *bytes) {

@@ -154,10 +154,8 @@ async fn announce(broker: &mut Broker, dialer: &mut Dialer) -> Result<(), Broker
     if let Some(why) = layout::check_all(broker).await? {
         return Err(BrokerError::undone(why));
     }
-    let (mut broker, bytes) = (
-        for_divisions(broker, &layout.prefix),
-        encode(&layout.division),
-    );
+    let mut broker = for_divisions(broker, &layout.prefix);
+    let bytes = encode(&layout.division);
     broker.declare_presence().await?;
     let channel = broker.fresh_channel().await?;
     loop {
@@ -221,7 +219,8 @@ async fn listen(
 
 /// Waits for the next trusted announcement.
 async fn next(consumer: &mut Consumer, options: &AmqpOptions) -> Result<Division, BrokerError> {
-    let (deadline, mut why) = (Instant::now() + SILENCE_MAX, UNHEARD);
+    let deadline = Instant::now() + SILENCE_MAX;
+    let mut why = UNHEARD;
     while let Ok(Some(delivery)) = timeout_at(deadline, consumer.next()).await {
         let delivery = delivery?;
         delivery.acker.ack(BasicAckOptions::default()).await?;
@@ -283,7 +282,8 @@ mod tests {
             secret: ClusterSecret::new(&secret.repeat(16)).ok(),
             ..AmqpOptions::new(Vec::new())
         };
-        let (own, bytes) = (options("a", "x"), FIRST.as_bytes());
+        let own = options("a", "x");
+        let bytes = FIRST.as_bytes();
         let believes = |from, heard| is_trusted(&own, heard, signature(&signed(&from, bytes)));
         assert!(believes(own.clone(), bytes));
         assert!(!believes(own.clone(), &bytes[1..]));

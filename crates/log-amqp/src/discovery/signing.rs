@@ -24,7 +24,8 @@ pub(super) fn is_signed(
     bytes: &[u8],
     given: Option<&[u8]>,
 ) -> bool {
-    let (message, given) = ([scope.as_bytes(), bytes], given.and_then(Mac::from_bytes));
+    let message = [scope.as_bytes(), bytes];
+    let given = given.and_then(Mac::from_bytes);
     given.is_some_and(|given| secret.has_signed(Purpose::Announcement, &message, &given))
 }
 

@@ -57,7 +57,8 @@ pub(super) async fn subscribe(broker: &mut Broker) -> Result<Subscription, Broke
     bind(broker, &queue).await?;
     let few = channel.basic_qos(ANNOUNCEMENTS_MAX, BasicQosOptions::default());
     timed(few).await?;
-    let (tag, options) = (ShortString::default(), BasicConsumeOptions::default());
+    let tag = ShortString::default();
+    let options = BasicConsumeOptions::default();
     let consumer = channel.basic_consume(queue.clone(), tag, options, FieldTable::default());
     Ok(Subscription {
         consumer: timed(consumer).await?,

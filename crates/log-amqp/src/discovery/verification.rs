@@ -249,7 +249,8 @@ mod tests {
         let mut verifier = verifier(&secret, Some(OWN));
         secret.open();
         let message = of_counter(2, 1, &[(OWN, 100)]);
-        let (bytes, now) = (written(&message), Instant::now());
+        let bytes = written(&message);
+        let now = Instant::now();
         let early = verifier.verify(&bytes, None, 0, now).expect("believed");
         assert!(!verifier.is_sealed());
         assert!(!early.announcement.is_signed, "of an earlier release");

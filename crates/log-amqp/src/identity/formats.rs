@@ -166,10 +166,12 @@ mod tests {
 
     #[test]
     fn silent_counters_and_older_nodes_are_awaited() {
-        let (mut keeper, mut nodes) = (FormatKeeper::default(), Nodes::default());
+        let mut keeper = FormatKeeper::default();
+        let mut nodes = Nodes::default();
         let mut hear = |name, version, at| hear(&mut keeper, &mut nodes, name, version, at);
         let start = Instant::now();
-        let (gone, late) = (start + LIVENESS_TIMEOUT, start + LIVENESS_TIMEOUT * 100);
+        let gone = start + LIVENESS_TIMEOUT;
+        let late = start + LIVENESS_TIMEOUT * 100;
         assert_eq!(hear("k0", NEW - 1, start), Err("c1 c2 k0 at url".into()));
         assert_eq!(hear("c1", NEW - 1, start), Err("c1 c2 k0 at url".into()));
         assert_eq!(hear("c1", NEW, start), Err("c2 k0 at url".into()));
@@ -181,7 +183,8 @@ mod tests {
 
     #[test]
     fn an_older_coordinator_that_is_heard_last_prevents_the_agreement() {
-        let (mut keeper, mut nodes) = (FormatKeeper::default(), Nodes::default());
+        let mut keeper = FormatKeeper::default();
+        let mut nodes = Nodes::default();
         let mut hear = |name, version, at| hear(&mut keeper, &mut nodes, name, version, at);
         let start = Instant::now();
         assert_eq!(hear("c1", NEW, start), Err(String::new()));

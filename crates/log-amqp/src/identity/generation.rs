@@ -234,7 +234,8 @@ mod tests {
     #[test]
     fn a_store_and_a_queue_go_together_or_may_have_lost() {
         let founding = by(Author::Founding, OTHER);
-        let (own, other) = (by(Author::Counter, OURS), by(Author::Counter, OTHER));
+        let own = by(Author::Counter, OURS);
+        let other = by(Author::Counter, OTHER);
         // The messages of the queue, and which of the three stores match it.
         let table: [(Queue<'_>, [bool; 3]); 9] = [
             (None, [true, true, false]),
@@ -290,7 +291,8 @@ mod tests {
                 is_placed,
             })
         };
-        let (old, new) = (by(Author::Counter, OTHER), by(Author::Counter, OURS));
+        let old = by(Author::Counter, OTHER);
+        let new = by(Author::Counter, OURS);
         let founding = by(Author::Founding, OTHER);
         let fine = |messages: Option<&[Option<GenerationMessage>]>, kept| {
             let mismatch = QueueContent::of(messages, kept).mismatch(kept);

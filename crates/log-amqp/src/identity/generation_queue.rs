@@ -67,7 +67,8 @@ pub(crate) async fn inspect(
     counter: &CounterName,
     kept: Option<KeptGeneration>,
 ) -> Result<(QueueContent, Vec<BatchId>), BrokerError> {
-    let (mut checks, begun) = (0, Instant::now());
+    let mut checks = 0;
+    let begun = Instant::now();
     let held_max = broker.options.heartbeat * HEARTBEATS_MISSED_MAX;
     loop {
         lock(broker, counter).await?;

@@ -46,7 +46,8 @@ impl Layout {
     /// Encodes the layout after the first `changes` as an exchange name. The name starts with the
     /// prefix, so every node has permission to use it.
     fn text(&self, changes: usize) -> String {
-        let (prefix, division) = (&self.prefix, &self.division);
+        let prefix = &self.prefix;
+        let division = &self.division;
         let first = match division.placement {
             FirstPlacement::Balanced => division.counters.founding(),
             FirstPlacement::Neighbours => format!("neighbours {}", division.counters.founding()),
@@ -54,7 +55,8 @@ impl Layout {
         let changes = division.counters.changes().iter().take(changes);
         let counters = changes.fold(first, |all, change| format!("{all},{change}"));
         let counters = ItemHash::of_id(&counters);
-        let (partitions, replicas) = (division.partitioning.count(), division.replicas);
+        let partitions = division.partitioning.count();
+        let replicas = division.replicas;
         format!("{prefix}.partitions.{partitions}.{replicas}.{counters:?}")
     }
 
@@ -169,7 +171,8 @@ async fn check_new(broker: &mut Broker, layout: &Layout) -> Result<Option<String
         .filter(|replica| replica.since > stored);
     let mut not_begun: BTreeSet<usize> = new.clone().map(|replica| replica.since).collect();
     for replica in new {
-        let (names, name) = (Names::of_prefix(&replica.prefix), &replica.name);
+        let names = Names::of_prefix(&replica.prefix);
+        let name = &replica.name;
         let removed = names.marker(&Marker::Removed(name.clone()));
         if broker.has_exchange(&removed).await? {
             return Ok(Some(format!(

@@ -88,9 +88,11 @@ impl FromStr for ManagementUrl {
 
 impl fmt::Display for ManagementUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (scheme, port) = (self.base.scheme(), self.base.port_or_known_default());
+        let scheme = self.base.scheme();
+        let port = self.base.port_or_known_default();
         let host = self.base.host_str().unwrap_or_default();
-        let (user, port) = (&self.user, port.unwrap_or_default());
+        let user = &self.user;
+        let port = port.unwrap_or_default();
         write!(f, "{scheme}://{user}:***@{host}:{port}")
     }
 }

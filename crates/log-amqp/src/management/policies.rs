@@ -90,7 +90,8 @@ impl Policy {
     /// broker must evaluate the pattern, which uses its regex dialect and often has look-aheads.
     pub(super) fn filter(&self, queues: &[String]) -> String {
         // Filters ignore case, and policies do not.
-        let (names, pattern) = (queues.join(r"\E|\Q"), &self.pattern);
+        let names = queues.join(r"\E|\Q");
+        let pattern = &self.pattern;
         format!(r"(?-i)^(?=(?:\Q{names}\E)$).*?(?:{pattern})")
     }
 

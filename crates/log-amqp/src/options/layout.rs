@@ -59,11 +59,13 @@ impl Layout {
             .map(|replica| &replica.prefix)
             .collect();
         prefixes.dedup();
-        let (mut replicas, mut former) = (Vec::new(), Vec::new());
+        let mut replicas = Vec::new();
+        let mut former = Vec::new();
         let partitions = division.partitioning.all().zip(prefixes);
         for ((partition, prefix), holders) in partitions.zip(division.holders()) {
             for (counter, since) in holders.present {
-                let (prefix, name) = (prefix.clone(), counter.in_partition(partition, since)?);
+                let prefix = prefix.clone();
+                let name = counter.in_partition(partition, since)?;
                 replicas.push(PlacedReplica {
                     prefix,
                     name,

@@ -93,11 +93,9 @@ impl fmt::Display for AmqpUrl {
         };
         let authority = &self.0.authority;
         let vhost = self.0.vhost.replace('/', "%2f");
-        let (user, host, port) = (
-            &authority.userinfo.username,
-            &authority.host,
-            authority.port,
-        );
+        let user = &authority.userinfo.username;
+        let host = &authority.host;
+        let port = authority.port;
         write!(f, "{scheme}://{user}:***@{host}:{port}/{vhost}")
     }
 }

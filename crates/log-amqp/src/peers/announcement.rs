@@ -327,7 +327,8 @@ pub(crate) fn read(bytes: &[u8]) -> Option<AnnouncementMessage> {
 /// announcement is known not to be a replay.
 pub(crate) fn note(nodes: &mut Nodes, message: AnnouncementMessage, since: Instant, now: Instant) {
     nodes.retain(|node, peer| {
-        let (known, new) = (&peer.announcement, &message.announcement);
+        let known = &peer.announcement;
+        let new = &message.announcement;
         let before = (known.role, new.role) == (Role::Counter, Role::Counter)
             && known.name == new.name
             && *node != message.node
@@ -414,7 +415,8 @@ mod tests {
             let said = AnnouncementMessage { announcement, ..said };
             let heard = read(&serde_json::to_vec(&said).expect("JSON")).expect("read");
             prop_assert_eq!(&heard.announcement, &said.announcement);
-            let (mut nodes, now) = (Nodes::default(), Instant::now());
+            let mut nodes = Nodes::default();
+            let now = Instant::now();
             note(&mut nodes, heard, now, now);
             prop_assert_eq!(&*nodes["n"].announcement, &said.announcement);
         }
@@ -511,7 +513,8 @@ mod tests {
             None
         );
         // The queue was lost later, and neither coordinator has announced since.
-        let (lost_at, later) = (now + Duration::from_secs(1), now + HEARD_ALL_AFTER * 2);
+        let lost_at = now + Duration::from_secs(1);
+        let later = now + HEARD_ALL_AFTER * 2;
         let why = not_reached(&reaching, &counter, (Some(start), lost_at), later);
         assert!(why.is_some_and(|why| why.contains("has not yet announced")));
     }

@@ -71,7 +71,8 @@ impl ConflictDetector {
 
     /// Why this node conflicts with another; none if it does not.
     fn conflict(&self, node: &str, peer: &HeardNode, now: Instant) -> Option<String> {
-        let (own, other) = (&self.own, &peer.announcement);
+        let own = &self.own;
+        let other = &peer.announcement;
         let is_silent = now.duration_since(peer.seen_at) > SILENT_MAX;
         if node == self.node || is_silent || other.is_unmet {
             return None;
@@ -80,7 +81,8 @@ impl ConflictDetector {
         const TWO_CLUSTERS: &str = "Two clusters would become one: give one of them its own \
                                     virtual host or its own --prefix";
         if !own.cluster.is_empty() && !belongs(Some(&own.cluster), &other.cluster) {
-            let (ours, theirs) = (&own.cluster, &other.cluster);
+            let ours = &own.cluster;
+            let theirs = &other.cluster;
             return Some(format!(
                 "{who} announces itself on this virtual host with the same prefix for cluster \
                  {theirs:?}, but this node belongs to cluster {ours:?}. {TWO_CLUSTERS}"

@@ -163,7 +163,8 @@ mod tests {
 
     #[test]
     fn history_is_refused_only_if_it_can_not_be_the_past_of_the_cluster() {
-        let (own, other) = (claim(10, "restored arriving"), claim(20, "").service);
+        let own = claim(10, "restored arriving");
+        let other = claim(20, "").service;
         for (heard, relation) in [
             (vec![], Relation::Fits),
             (

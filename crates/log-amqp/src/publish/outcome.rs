@@ -162,7 +162,8 @@ mod tests {
     #[test]
     fn only_an_acknowledgement_without_a_return_is_success() {
         let of = |copies: Vec<Confirmation>| outcome(copies.into_iter().map(Ok).collect());
-        let (yes, no) = (|| Confirmation::Ack(None), || Confirmation::Nack(None));
+        let yes = || Confirmation::Ack(None);
+        let no = || Confirmation::Nack(None);
         assert_eq!(of(vec![yes(), yes()]), Outcome::Confirmed);
         for copies in [vec![no(), yes()], vec![yes(), no()]] {
             assert_eq!(of(copies), Outcome::Nacked);

@@ -88,7 +88,8 @@ impl QueueMonitor {
         let AmqpRole::Coordinator { nodes, .. } = &self.role else {
             return Vec::new();
         };
-        let (nodes, status) = (nodes.borrow(), self.publishing.status.borrow());
+        let nodes = nodes.borrow();
+        let status = self.publishing.status.borrow();
         let is_back = |name: &str, removed_at: Instant| {
             let mut nodes = nodes.values();
             nodes.any(|node| node.announcement.name == name && node.seen_at > removed_at)
@@ -238,7 +239,8 @@ impl QueueMonitor {
         let Some(stored) = layout.named_after(changes, &self.options.prefix) else {
             return Err(why);
         };
-        let (mut nodes, since) = (nodes.clone(), Instant::now());
+        let mut nodes = nodes.clone();
+        let since = Instant::now();
         let replaced = || {
             stored
                 .counters
@@ -291,7 +293,8 @@ impl QueueMonitor {
                 Err(error) => return Err(error),
             }
         }
-        let (status, targets) = (&self.publishing.status, &self.publishing.targets);
+        let status = &self.publishing.status;
+        let targets = &self.publishing.targets;
         let reached = status.borrow().reached.clone();
         if targets.borrow().is_subset(&reached) {
             set(status, |status| &mut status.named, self.named());
@@ -359,7 +362,8 @@ async fn work(
     let removed = monitor.publishing.status.borrow().removed.clone();
     let queues = inspect_queues(broker, &removed.into_keys().collect()).await?;
     recheck_removed(monitor, broker, queues.existing()).await?;
-    let (mut seal, mut formats) = (SealKeeper::default(), FormatKeeper::default());
+    let mut seal = SealKeeper::default();
+    let mut formats = FormatKeeper::default();
     let mut ticks = tokio::time::interval(broker.options.depth_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while monitor.publishing.status.borrow().fatal.is_none() {

@@ -143,7 +143,8 @@ pub(super) struct Succession {
 
 impl Succession {
     pub(super) fn of(entries: Vec<Entry>) -> Self {
-        let (mut highest, mut records) = (0, BTreeMap::<_, BTreeMap<_, _>>::new());
+        let mut highest = 0;
+        let mut records = BTreeMap::<_, BTreeMap<_, _>>::new();
         for entry in entries {
             match entry {
                 Entry::Bookmark(_) => {}

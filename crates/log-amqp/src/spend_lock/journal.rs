@@ -170,12 +170,14 @@ impl Journal {
         assert!(self.reader.is_none(), "a failed read ends its connection");
         let bookmark = Entry::Bookmark(chain.nonce());
         self.store(chain, std::slice::from_ref(&bookmark)).await?;
-        let (connection, bookmark) = (chain.connection, bookmark.encode());
+        let connection = chain.connection;
+        let bookmark = bookmark.encode();
         let read = async {
             let channel = connection.create_channel().await?;
             let qos = BasicQosOptions::default();
             channel.basic_qos(READ_MAX, qos).await?;
-            let (queue, options) = (self.queue.as_str().into(), BasicConsumeOptions::default());
+            let queue = self.queue.as_str().into();
+            let options = BasicConsumeOptions::default();
             let consumer = channel.basic_consume(queue, "".into(), options, FieldTable::default());
             let consumer = consumer.await?;
             let (_, consumer) = self.reader.insert((channel.clone(), consumer));

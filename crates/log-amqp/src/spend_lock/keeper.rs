@@ -175,7 +175,8 @@ impl Keeper {
 
     /// Whether an own announcement that is `expected` comes back in time.
     async fn echo(&mut self, expected: impl Fn(&Announcement) -> bool) -> bool {
-        let (mut nodes, life) = (self.shared.nodes.clone(), self.shared.life);
+        let mut nodes = self.shared.nodes.clone();
+        let life = self.shared.life;
         let echo = wait_for(&mut nodes, |nodes| {
             let mut heard = nodes.values().map(|peer| &peer.announcement);
             heard.any(|node| Some(node.life) == life && expected(node))
@@ -204,7 +205,8 @@ impl Keeper {
     async fn hold(&mut self, chain: Chain<'_>) -> Obstacle {
         self.reset_backoff();
         self.tenures += 1;
-        let (shared, now) = (&*self.shared, Instant::now());
+        let shared = &*self.shared;
+        let now = Instant::now();
         shared.update(|state| {
             state.note_holder(Instant::now());
             (state.failure, state.other_holder) = (None, None);

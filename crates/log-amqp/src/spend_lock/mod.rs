@@ -152,7 +152,8 @@ impl SpendLock {
     /// Asks the broker. Returns the number of a tenure that lasted until after the call began.
     /// Concurrent callers share a request.
     pub async fn confirm(&self) -> Option<u64> {
-        let (shared, (caller, confirmed)) = (&self.shared, oneshot::channel());
+        let shared = &self.shared;
+        let (caller, confirmed) = oneshot::channel();
         let queued = shared.with_tenure(|tenure| tenure.waiting.push(caller));
         queued.ok()?;
         shared.wake.notify_one();
@@ -181,7 +182,8 @@ impl SpendLock {
     pub fn report(&self, failure: Option<String>) {
         if failure.is_some() || self.shared.state.lock().failure.is_some() {
             self.shared.update(|state| {
-                let (failure, at) = (failure.zip(self.shared.holder(state)), Instant::now());
+                let failure = failure.zip(self.shared.holder(state));
+                let at = Instant::now();
                 state.failure = failure.map(|(why, holder)| Failure { why, at, holder });
             });
         }
@@ -189,7 +191,8 @@ impl SpendLock {
 
     /// Why spends cannot be decided, at this coordinator or at another.
     pub fn outage(&self) -> Option<String> {
-        let (shared, mut state) = (&self.shared, self.shared.state.lock());
+        let shared = &self.shared;
+        let mut state = self.shared.state.lock();
         match (shared.silence(&mut state), shared.obstacle(&state)) {
             (Some(silence), Some(obstacle)) => Some(format!("{silence}, but {obstacle}")),
             (Some(silence), None) => Some(silence),
@@ -224,7 +227,8 @@ impl Shared {
 
     /// Applies the latest announcements to the state, and returns whether to take the lock.
     fn has_demand(&self) -> bool {
-        let (rivals, mut state) = (self.rivals(), self.state.lock());
+        let rivals = self.rivals();
+        let mut state = self.state.lock();
         state.observe(&rivals, Instant::now());
         rivals.has_demand(state.requested_at.is_some())
     }

@@ -84,7 +84,8 @@ mod tests {
 
     #[test]
     fn a_holder_is_silent_from_its_second_missed_announcement_until_it_has_a_successor() {
-        let (mut last, start) = (LastHolder::default(), Instant::now());
+        let mut last = LastHolder::default();
+        let start = Instant::now();
         let mut at = |now_s, b_holds| {
             let heard = [("a", 0, true), ("b", now_s, b_holds)];
             look(&mut last, start, now_s, &heard)
@@ -100,7 +101,8 @@ mod tests {
 
     #[test]
     fn a_holder_is_not_blamed_while_nobody_is_heard_or_after_a_takeover_here() {
-        let (mut last, start) = (LastHolder::default(), Instant::now());
+        let mut last = LastHolder::default();
+        let start = Instant::now();
         for now_s in [1, 4, 9] {
             let heard = [("a", 0, true), ("b", 1, false)];
             assert_eq!(look(&mut last, start, now_s, &heard), None);

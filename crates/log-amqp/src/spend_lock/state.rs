@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn a_request_becomes_an_outage_until_a_holder_is_heard_after_it() {
-        let (mut state, start) = (State::default(), Instant::now());
+        let mut state = State::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         assert_eq!(state.outage(None, at(9)), None);
         state.requested_at = Some(at(1));
@@ -132,7 +133,8 @@ mod tests {
 
     #[test]
     fn a_failure_is_reported_for_a_minute_or_until_the_holder_changes() {
-        let (why, at) = ("refused".to_owned(), Instant::now());
+        let why = "refused".to_owned();
+        let at = Instant::now();
         let state = State {
             failure: Some(Failure { why, at, holder: 1 }),
             ..State::default()

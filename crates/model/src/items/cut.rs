@@ -77,7 +77,9 @@ fn share_ids(one: &TenantItems, next: &TenantItems) -> bool {
 
 /// The boundaries, ascending, between parts that each have at least `part_weight`, except the last.
 fn boundaries(groups: &[TenantItems], weights: &[usize], part_weight: usize) -> Vec<Boundary> {
-    let (mut found, mut filled, mut end) = (Vec::new(), 0, 0);
+    let mut found = Vec::new();
+    let mut filled = 0;
+    let mut end = 0;
     for alike in groups.chunk_by(share_ids) {
         let range = end..end + alike.len();
         end = range.end;
@@ -95,7 +97,8 @@ fn boundaries(groups: &[TenantItems], weights: &[usize], part_weight: usize) -> 
         items.sort_unstable_by_key(|(head, _)| *head);
         for of_id in items.chunk_by(|one, next| one.0 == next.0) {
             if filled >= part_weight {
-                let (groups, (head, _)) = (range.clone(), of_id[0]);
+                let groups = range.clone();
+                let (head, _) = of_id[0];
                 found.push(Boundary { groups, head });
                 filled = 0;
             }
@@ -157,7 +160,8 @@ mod tests {
         ) {
             let whole = GroupedItems::from(Vec::from_iter(groups.iter().map(group)));
             let parts = whole.clone().cut(|group| group.hashes.len(), weight_max, parts_max);
-            let (mut found, expected) = (by_id(&parts), by_id(&[whole]));
+            let mut found = by_id(&parts);
+            let expected = by_id(&[whole]);
             for of_id in found.values_mut() {
                 let first = of_id[0].1;
                 of_id.iter_mut().for_each(|(_, part)| *part = part.abs_diff(first));

@@ -198,7 +198,8 @@ impl GroupedItems {
             return (posts.next().unwrap_or_default(), shares);
         }
         let posts: Vec<Self> = posts.collect();
-        let (mut groups, mut runs) = (Vec::new(), Vec::new());
+        let mut groups = Vec::new();
+        let mut runs = Vec::new();
         for (post, items) in (0_u32..).zip(&posts) {
             groups.extend(items.iter());
             runs.extend(items.iter().map(|group| (post, group.hashes.len() as u32)));
@@ -321,7 +322,9 @@ impl Shares {
             return Vec::new();
         }
         let mut of_posts = vec![Vec::new(); self.posts];
-        let (mut runs, mut post, mut end) = (self.runs.iter(), 0, 0);
+        let mut runs = self.runs.iter();
+        let mut post = 0;
+        let mut end = 0;
         for (index, missed) in &new.misses {
             while let Some(&(next, items)) = (*index >= end).then(|| runs.next()).flatten() {
                 (post, end) = (next as usize, end + items as usize);

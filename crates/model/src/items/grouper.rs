@@ -144,7 +144,8 @@ mod tests {
                 0..60,
             ),
         ) {
-            let (mut grouper, mut map) = (Grouper::default(), BTreeMap::<_, ItemHashes>::new());
+            let mut grouper = Grouper::default();
+            let mut map = BTreeMap::<_, ItemHashes>::new();
             for (tenant, quarter, id) in &items {
                 let quarter = quarter.and_then(Quarter::new);
                 let name = TenantName::new(tenant).expect("valid");

@@ -148,7 +148,8 @@ impl PagedName {
     /// The texts of the version and of the id.
     #[inline]
     pub(super) fn texts(&self) -> (&str, &str) {
-        let (name, end) = (self.as_str(), self.layout().version_end());
+        let name = self.as_str();
+        let end = self.layout().version_end();
         (&name[self.version_start.into()..end], &name[end + 1..])
     }
 

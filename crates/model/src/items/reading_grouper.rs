@@ -72,7 +72,8 @@ impl ReadingGrouper {
         arrived.extend(self.pages.iter());
         let (names, layouts) = arrived;
         // A group is the index of its first reading, and the number of its readings.
-        let (mut groups, mut places) = (Vec::with_capacity(names.len()), vec![0; names.len()]);
+        let mut groups = Vec::with_capacity(names.len());
+        let mut places = vec![0; names.len()];
         each_ascending(&names, |same| {
             same.iter().for_each(|at| places[*at] = groups.len());
             groups.push((same[0], same.len()));
@@ -148,10 +149,12 @@ mod tests {
             ),
             sent in prop::collection::vec((any::<prop::sample::Index>(), 0..40_u8), 0..300),
         ) {
-            let (mut grouper, mut expected) = (ReadingGrouper::default(), Vec::new());
+            let mut grouper = ReadingGrouper::default();
+            let mut expected = Vec::new();
             for (kind, id) in sent {
                 let (tenant, revision, values, texts) = kind.get(&kinds);
-                let (tenant, id) = (TenantName::new(tenant).expect("valid"), format!("é{id}"));
+                let tenant = TenantName::new(tenant).expect("valid");
+                let id = format!("é{id}");
                 let mut texts = Vec::from_iter(texts.iter().rev());
                 let mut amounts = parsed(values, Amount::parse);
                 let draft = VersionDraft::new((*revision, 7), &mut amounts, &mut texts);

@@ -19,7 +19,8 @@ const SUM_DIGITS: i64 = 37;
 const ONE: u64 = 10_u64.pow(DECIMALS as u32);
 /// The value of the last digit of a fraction, by the number of its digits.
 const SCALES: [u64; DECIMALS + 1] = {
-    let (mut scales, mut at) = ([ONE; _], 1);
+    let mut scales = [ONE; _];
+    let mut at = 1;
     while at <= DECIMALS {
         scales[at] = scales[at - 1] / 10;
         at += 1;
@@ -84,7 +85,8 @@ impl Decimal {
     /// Formats the amount, in a third of the time that `write!` takes.
     #[inline]
     pub(crate) fn write_to(self, out: &mut impl fmt::Write) -> fmt::Result {
-        let (size, mut digits) = (self.max(-self), itoa::Buffer::new());
+        let size = self.max(-self);
+        let mut digits = itoa::Buffer::new();
         if self.whole < 0 {
             out.write_char('-')?;
         }
@@ -142,7 +144,8 @@ impl<'t> Amount<'t> {
     pub fn parse(text: &'t str) -> Result<Self, DecimalError> {
         let unsigned = text.strip_prefix('-').unwrap_or(text);
         let number = UnsignedLiteral::of(unsigned).ok_or(DecimalError::Form)?;
-        let (digits, decimals) = (number.whole.len(), number.fraction.len());
+        let digits = number.whole.len();
+        let decimals = number.fraction.len();
         let is_canonical = unsigned.len() == digits + decimals + usize::from(decimals > 0)
             && digits <= VALUE_DIGITS as usize
             && decimals <= DECIMALS
@@ -392,7 +395,8 @@ mod tests {
         #[test]
         fn it_adds_and_compares_as_integers_do(one: i64, other: i64) {
             let of = |units: i128| Decimal::value(&format!("{units}e-12")).expect("valid");
-            let (one, other) = (i128::from(one), i128::from(other));
+            let one = i128::from(one);
+            let other = i128::from(other);
             prop_assert_eq!(of(one) + -of(other), of(one - other));
             prop_assert_eq!(of(one).cmp(&of(other)), one.cmp(&other));
             prop_assert_eq!(Decimal::value(&of(one).to_string()), Ok(of(one)));

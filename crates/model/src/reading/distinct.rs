@@ -149,7 +149,8 @@ impl ValueSet {
         if self.members.len() <= members_max {
             return Some(groups);
         }
-        let (mut room, mut extra_members) = (members_max, vec![0; groups]);
+        let mut room = members_max;
+        let mut extra_members = vec![0; groups];
         for of_pair in self.members.chunk_by(|one, next| one.pair() == next.pair()) {
             room = room.checked_sub(1)?;
             for group in of_pair[1..].iter().filter_map(|member| member.group()) {
@@ -176,10 +177,8 @@ impl ValueSet {
         if let Some(counts) = &self.counted {
             return vec![counts.to_vec()];
         }
-        let (mut counts, mut last) = (
-            vec![vec![0; buckets + 1]; groups + 1],
-            vec![None; groups + 1],
-        );
+        let mut counts = vec![vec![0; buckets + 1]; groups + 1];
+        let mut last = vec![None; groups + 1];
         for &member in self.members.iter() {
             for row in member.group().into_iter().chain([groups]) {
                 let before = last[row].replace(member);

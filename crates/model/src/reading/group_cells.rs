@@ -110,7 +110,8 @@ impl GroupCells {
     /// # Errors
     /// The index at which a missing group would stand.
     pub fn binary_search_by(&self, compare: impl Fn(&str) -> Ordering) -> Result<usize, usize> {
-        let (mut start, mut end) = (0, self.len());
+        let mut start = 0;
+        let mut end = self.len();
         while start < end {
             let middle = start.midpoint(end);
             match compare(self.key(middle)) {

@@ -265,7 +265,8 @@ impl MeterPageQuery {
     /// The effective maximum numbers of tenants and groups: at least one of each, and within
     /// [`METER_CELLS_MAX`].
     pub fn limits(&self) -> (usize, usize) {
-        let (rows, (tenants, groups)) = (METER_CELLS_MAX / self.period.buckets(), self.limits);
+        let rows = METER_CELLS_MAX / self.period.buckets();
+        let (tenants, groups) = self.limits;
         let tenants = tenants.clamp(1, if self.by.is_empty() { rows } else { rows / 2 });
         (
             tenants,

@@ -89,7 +89,8 @@ pub enum ReadingError {
 pub fn check_meter_name(name: &str) -> Result<(), ReadingError> {
     /// Whether a byte is an ASCII character that is not reserved.
     const IS_PLAIN: [bool; 256] = {
-        let (mut table, mut byte) = ([false; 256], 0_u8);
+        let mut table = [false; 256];
+        let mut byte = 0_u8;
         while byte.is_ascii() {
             table[byte as usize] = !is_reserved(byte as char);
             byte += 1;
@@ -436,7 +437,8 @@ impl<'v> VersionParts<'v> {
     /// Splits the text of a [`Version`]; `None` for a void.
     pub fn of(text: &'v str) -> Option<Self> {
         let end = text.bytes().rposition(|byte| byte == b'/')?;
-        let (labels, numbers) = (text.get(..end)?, text.get(end + 1..)?);
+        let labels = text.get(..end)?;
+        let numbers = text.get(end + 1..)?;
         let Labels {
             meters,
             names,
@@ -516,7 +518,8 @@ impl<'v> VersionParts<'v> {
 
 impl Ord for Version {
     fn cmp(&self, other: &Self) -> Ordering {
-        let (one, two) = (self.parts(), other.parts());
+        let one = self.parts();
+        let two = other.parts();
         let rank = |parts: VersionParts<'_>| (Reverse(parts.precedence()), parts.time_ms);
         (other.is_void().cmp(&self.is_void()))
             .then_with(|| rank(one).cmp(&rank(two)))
@@ -593,8 +596,10 @@ pub(crate) mod tests {
         for meters in ["a", "b", "c", "ab", "ac", "bc", "abc"] {
             let is_kept = |meter: &str| meters.contains(meter);
             assert_eq!(with("abc").only_in(is_kept), Some(with(meters)));
-            let (whole, buffer) = (with("abc"), &mut "stale".to_owned());
-            let (parts, values) = (whole.parts(), [-1, 20, 0].map(Decimal::from).into_iter());
+            let whole = with("abc");
+            let buffer = &mut "stale".to_owned();
+            let parts = whole.parts();
+            let values = [-1, 20, 0].map(Decimal::from).into_iter();
             let labels = (parts.shape(), parts.texts);
             let built = Version::from_shape_in(labels, (3, 7), values, is_kept, buffer);
             assert_eq!(built, Some(with(meters)));

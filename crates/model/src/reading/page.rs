@@ -92,7 +92,8 @@ impl TenantCells {
             let Some((side, at)) = left.min_by_key(|&(side, at)| sides[side].key(at)) else {
                 break;
             };
-            let (key, cells) = (sides[side].key(at), sides[side].cells(at));
+            let key = sides[side].key(at);
+            let cells = sides[side].cells(at);
             match self.groups.len().checked_sub(1) {
                 Some(last) if self.groups.key(last) == key => {
                     aggregate.add_to(self.groups.cells_mut(last), cells);

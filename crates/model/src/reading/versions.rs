@@ -48,7 +48,8 @@ struct Winners {
 impl Winners {
     /// Lets `version` count in each meter where it sorts first.
     fn add(&mut self, version: &Version) {
-        let (mut won, mut beaten) = (0, None);
+        let mut won = 0;
+        let mut beaten = None;
         for meter in version.meters() {
             // Meters usually share their rival, and a comparison parses both versions.
             let beats = |rival: &Version| beaten.as_ref() == Some(rival) || version < rival;
@@ -299,7 +300,8 @@ impl Versions {
         let sent = version.parts();
         let is_estimate = is_estimate(sent.revision, Labels::of(sent.labels));
         let mut found = None;
-        let (mut parsed, mut known) = (None, VersionParts::default());
+        let mut parsed = None;
+        let mut known = VersionParts::default();
         for (meter, value) in sent.values() {
             let Some(rival) = self.in_meter(meter) else {
                 continue;
@@ -441,7 +443,8 @@ mod tests {
         ) {
             let mut versions = Versions::default();
             for version in &all {
-                let (before, yields) = (versions.clone(), versions.yields_to(version));
+                let before = versions.clone();
+                let yields = versions.yields_to(version);
                 versions.add(version);
                 prop_assert_eq!(yields, versions != before);
             }
@@ -483,7 +486,8 @@ mod tests {
         ) {
             let mut versions = Versions::default();
             for version in &all {
-                let (before, yields) = (versions.clone(), versions.yields_to(version));
+                let before = versions.clone();
+                let yields = versions.yields_to(version);
                 versions.add(version);
                 prop_assert_eq!(yields, versions != before);
             }

@@ -140,7 +140,8 @@ mod tests {
 
     #[test]
     fn all_groups_of_a_tenant_are_hidden_but_its_mark() {
-        let (asd, erased) = (name("asd"), ErasedTenants::from_iter([name("asd")]));
+        let asd = name("asd");
+        let erased = ErasedTenants::from_iter([name("asd")]);
         assert!(erased.hides(&asd) && erased.hides(&asd.voids()));
         assert!(erased.hides(&asd.sightings(Quarter::FIRST)));
         assert!(!erased.hides(&GroupName::of_mark(asd.tenant())) && !erased.hides(&name("as")));

@@ -91,7 +91,8 @@ mod tests {
             versions in vec((version(), 0..4_u64), 1..8),
         ) {
             let horizon = Horizon::at_ms(3);
-            let (mut never, mut often) = (Versions::default(), Versions::default());
+            let mut never = Versions::default();
+            let mut often = Versions::default();
             never.extend(versions.iter().map(|(version, _)| version.clone()));
             for (version, earlier_ms) in versions.iter().rev() {
                 if often.yields_to_at(version, horizon) {

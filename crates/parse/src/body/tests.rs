@@ -123,7 +123,8 @@ fn one_wrong_character_anywhere_is_read_alike() {
     );
     for body in [USUAL, lines, reading] {
         for (at, old) in body.char_indices() {
-            let (before, after) = (&body[..at], &body[at + old.len_utf8()..]);
+            let before = &body[..at];
+            let after = &body[at + old.len_utf8()..];
             assert_same(before);
             assert_same(&format!("{before}{after}"));
             for new in "\"\\{}[],:0-.e \n\x0c\x1f\x7f\u{85}\u{a0}".chars() {

@@ -100,7 +100,8 @@ fn percent_decoded(text: &str) -> Attribute<'_> {
 
 /// Removes quotation marks, and the backslashes of escapes between them (RFC 9110 §5.6.4).
 fn unquoted(text: &str) -> Result<String, Fault> {
-    let (mut plain, mut is_quoted) = (String::new(), false);
+    let mut plain = String::new();
+    let mut is_quoted = false;
     let mut chars = text.chars();
     while let Some(next) = chars.next() {
         match next {

@@ -104,7 +104,8 @@ mod tests {
                 "values":{values},"dimensions":{dimensions}}}"#
         );
         let spec = BodySpec::new(PostKind::Readings, JSON, 1);
-        let (mut expected, mut findings) = (Findings::default(), Findings::default());
+        let mut expected = Findings::default();
+        let mut findings = Findings::default();
         let rules = Rules {
             findings: Some(&mut expected),
             ..Invalid::RefusesAll.into()

@@ -96,7 +96,8 @@ impl Members<'_, '_> {
         amounts: &mut Named<'a, Amount<'a>>,
         texts: &mut Named<'a, Cow<'a, str>>,
     ) {
-        let (values, scanned) = (&mapping.values, &fields.scanned);
+        let values = &mapping.values;
+        let scanned = &fields.scanned;
         let (of_values, of_dimensions) = fields.mapped.split_at(values.len());
         if values.is_empty() {
             let object = (fields.values, &scanned.members[scanned.values.clone()]);

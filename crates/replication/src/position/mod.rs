@@ -356,7 +356,8 @@ mod tests {
         fn settled_epochs_are_like_any(
             batches in prop::collection::vec((0_u128..1_800, 1_u64..5), 600..3_000),
         ) {
-            let (mut position, mut model) = (Position::default(), BTreeMap::new());
+            let mut position = Position::default();
+            let mut model = BTreeMap::new();
             let mut copy = None;
             for (number, (epoch, sequence)) in batches.into_iter().enumerate() {
                 if number == 500 {

@@ -215,13 +215,15 @@ mod tests {
                 };
                 Sequences::of_ranges(ranges.iter().map(range))
             };
-            let (left, right) = (set(&left), set(&right));
+            let left = set(&left);
+            let right = set(&right);
             let difference = left.minus(&right);
             let mut union = left.clone();
             union.union_with(&right);
             let interesting = (0..50).chain(SEQUENCE_MAX - 50..=Sequence::MAX);
             for sequence in interesting {
-                let (in_left, in_right) = (left.contains(sequence), right.contains(sequence));
+                let in_left = left.contains(sequence);
+                let in_right = right.contains(sequence);
                 prop_assert_eq!(union.contains(sequence), in_left || in_right);
                 let in_difference = sequence == 0 || in_left && !in_right;
                 prop_assert_eq!(difference.contains(sequence), in_difference);
@@ -247,7 +249,8 @@ mod tests {
                 let range = |&(first, more)| (first, first + more);
                 Sequences::of_ranges(ranges.iter().map(range))
             };
-            let (left, right) = (set(&left), set(&right));
+            let left = set(&left);
+            let right = set(&right);
             let difference = left.minus(&right);
             for sequence in 1..60 {
                 let expected = left.contains(sequence) && !right.contains(sequence);

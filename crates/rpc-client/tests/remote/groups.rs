@@ -245,7 +245,8 @@ async fn a_barrier_counts_only_for_the_counter_that_received_it() {
 
 #[tokio::test]
 async fn tenants_of_one_partition_share_a_request_but_no_error() {
-    let (node, known) = (Node::start(1).await, known());
+    let node = Node::start(1).await;
+    let known = known();
     let queries = ["a", "busy", "broken", "b"].map(|name| by_id(name, 1));
     join_all(queries.iter().map(|query| node.check(query, &known))).await;
     assert_eq!(node.requests(), ["node/meters"]);
@@ -253,7 +254,9 @@ async fn tenants_of_one_partition_share_a_request_but_no_error() {
 
 #[tokio::test]
 async fn a_group_that_awaits_barriers_blocks_no_other_group() {
-    let (node, nobody, waiting) = (Node::start(2).await, counts_of(&[]), report(LONG));
+    let node = Node::start(2).await;
+    let nobody = counts_of(&[]);
+    let waiting = report(LONG);
     let others = async {
         node.until_requested("node/reports").await;
         node.check(&nobody, &report(Duration::ZERO)).await;
@@ -268,7 +271,8 @@ async fn a_group_that_awaits_barriers_blocks_no_other_group() {
 
 #[tokio::test]
 async fn a_halted_replica_leaves_the_groups_until_it_is_prompt_again() {
-    let (node, report) = (Node::start(3).await, report(LONG));
+    let node = Node::start(3).await;
+    let report = report(LONG);
     node.pass_barrier(1..3).await;
     // A coordinator drops the query once other nodes have given it a majority.
     let mut halted = node.remotes[0].coverage(&report);
@@ -293,7 +297,8 @@ async fn a_halted_replica_leaves_the_groups_until_it_is_prompt_again() {
 
 #[tokio::test]
 async fn a_replica_that_lacks_batches_waits_outside_the_groups() {
-    let (node, list) = (Node::start(3).await, first_tenant());
+    let node = Node::start(3).await;
+    let list = first_tenant();
     let needs = |sequence, wait| ReadRequirement {
         since: known().since,
         ..required(sequence, wait)
@@ -329,7 +334,8 @@ async fn a_replica_that_lacks_batches_waits_outside_the_groups() {
 
 #[tokio::test]
 async fn a_slow_tenant_is_repeated_alone_once_and_then_kept_out() {
-    let (node, known) = (Node::start(1).await, known());
+    let node = Node::start(1).await;
+    let known = known();
     let [slow, a, b] = ["slow", "a", "b"].map(|name| by_id(name, 1));
     tokio::join!(node.check(&slow, &known), async {
         tokio::join!(node.check(&a, &known), node.check(&b, &known));

@@ -45,7 +45,8 @@ struct QueryJson<'a> {
 
 impl Serialize for NodeCountsGroup {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let (mut tenants, mut queries) = (Vec::new(), Vec::with_capacity(self.0.len()));
+        let mut tenants = Vec::new();
+        let mut queries = Vec::with_capacity(self.0.len());
         let mut last = None;
         for (counter, Request { query, requirement }) in &self.0 {
             let is_same = |last| Arc::ptr_eq(last, &query.0) || *last == query.0;

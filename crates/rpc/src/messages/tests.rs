@@ -66,7 +66,8 @@ fn requirement() -> impl Strategy<Value = ReadRequirement> {
 }
 
 fn coverage() -> impl Strategy<Value = Coverage> {
-    let (loss, revision) = (any::<Option<u64>>(), any::<(u64, u64)>());
+    let loss = any::<Option<u64>>();
+    let revision = any::<(u64, u64)>();
     (revision, any::<bool>(), any::<bool>(), batches(), loss).prop_map(
         |((life, commits), barriers, has_batches, covered, loss)| Coverage {
             life,
@@ -233,7 +234,8 @@ proptest! {
             let usage = Usage { total, buckets: vec![count; buckets], sightings };
             answer(Scanned::Usage(vec![usage; tenants]))
         };
-        let (tenants, buckets) = (query.tenants().len(), query.shape().counts(query.period()));
+        let tenants = query.tenants().len();
+        let buckets = query.shape().counts(query.period());
         let refusal = answer(Scanned::TooLarge { sightings, sightings_max: total });
         for right in [of(tenants, buckets), refusal] {
             prop_assert!(query.fits(&right.value));

@@ -64,7 +64,8 @@ impl Query for ItemsQuery {
             let own = BTreeMap::from_iter(own.map(|(id, expected)| (*id, expected.clone())));
             (!own.is_empty()).then(|| (tenant.clone(), own))
         });
-        let (items, key) = (items.collect(), self.key.clone());
+        let items = items.collect();
+        let key = self.key.clone();
         Some(Self { items, key })
     }
 
@@ -85,7 +86,8 @@ mod tests {
     #[test]
     fn a_look_up_and_its_answer_survive_the_round_trip() {
         let tenant = TenantName::new("t").expect("valid");
-        let ([one, two], quarter) = (["1", "2"].map(ItemHash::of_id), Quarter::nearest(1 << 30));
+        let [one, two] = ["1", "2"].map(ItemHash::of_id);
+        let quarter = Quarter::nearest(1 << 30);
         let ids = [(one, None), (two, Some(vec![Quarter::FIRST]))];
         let query = ItemsQuery {
             items: [(tenant.clone(), ids.into())].into(),

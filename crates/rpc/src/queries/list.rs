@@ -42,7 +42,8 @@ fn from_arrays<'de, D: Deserializer<'de>>(from: D) -> Result<Tenants, D::Error> 
 
 /// Merges two pages, and joins the counts of a tenant that is in both.
 fn merge(one: Tenants, other: Tenants, join: fn(u64, u64) -> u64) -> Tenants {
-    let (mut page, mut other) = (Vec::with_capacity(one.len()), other.into_iter().peekable());
+    let mut page = Vec::with_capacity(one.len());
+    let mut other = other.into_iter().peekable();
     for (name, count) in one {
         page.extend(std::iter::from_fn(|| {
             other.next_if(|(next, _)| *next < name)

@@ -111,7 +111,8 @@ impl Query for MeterQuery {
         let Some(asked) = self.question.page() else {
             return true;
         };
-        let (buckets, by) = (asked.period.buckets(), asked.by.len());
+        let buckets = asked.period.buckets();
+        let by = asked.by.len();
         answer.page.tenants.values().all(|tenant| {
             let mut groups = tenant.groups.iter();
             tenant.buckets.len() == buckets
@@ -259,7 +260,8 @@ mod tests {
         struct Released {
             question: MeterQuestion,
         }
-        let (tenant, ids) = (TenantName::new("t").expect("valid"), [ItemHash::of_id("a")]);
+        let tenant = TenantName::new("t").expect("valid");
+        let ids = [ItemHash::of_id("a")];
         let filter = [("user".to_owned(), ["ann".to_owned()].into())];
         let scope = Scope::new("m".into(), LimitMeasure::Sum, [1, 2], filter.into());
         let asked = TotalsOf::new(tenant.clone(), vec![scope.into()], ids.into());

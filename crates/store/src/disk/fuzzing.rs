@@ -170,7 +170,8 @@ fn seal_run(bytes: &mut [u8]) {
     let Some((index_at, filter_at)) = foot.index_at().zip(foot.filter_at()) else {
         return;
     };
-    let (index_at, filter_at) = (index_at as usize, filter_at as usize);
+    let index_at = index_at as usize;
+    let filter_at = filter_at as usize;
     for (from, to, crc_at) in [(index_at, filter_at, 44), (filter_at, foot_at, 48)] {
         if let Some(section) = bytes.get(from..to) {
             let crc = crc32fast::hash(section).to_le_bytes();
@@ -309,7 +310,8 @@ fn date_and_scan(store: &mut DiskStore) -> Result<(), StoreError> {
         .map(|&measure| (measure, UsageKind::Plain));
     let mut all = plain.chain([(Measure::Distinct, UsageKind::Cohorts)]);
     all.try_for_each(|(measure, shape)| {
-        let (tenants, period) = (tenants.clone(), period.clone());
+        let tenants = tenants.clone();
+        let period = period.clone();
         let scan = reader.usage(
             &reader.committed(),
             &UsageOf {

@@ -111,7 +111,8 @@ impl ScratchFile {
 
     /// Fails as a full disk would if `bytes` do not fit beside the spared space.
     pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        let (start, count) = (self.len, bytes.len() as u64);
+        let start = self.len;
+        let count = bytes.len() as u64;
         if (self.files.free_space()?).is_some_and(|free| free < self.spared_bytes + count) {
             let full = io::ErrorKind::StorageFull.into();
             return Err(StoreError::writing("sort in", self.files.dir_path())(full));
@@ -215,7 +216,8 @@ impl Sorter {
             none => none.insert(self.scratch.create()?),
         };
         let start = self.chunks.last().map_or(0, |last| last.end);
-        let (mut end, mut bytes) = (start, Vec::new());
+        let mut end = start;
+        let mut bytes = Vec::new();
         for records in self.records.chunks(RECORDS_AT_ONCE) {
             bytes.clear();
             for record in records {
@@ -249,10 +251,8 @@ impl Sorter {
         self.spill()?;
         // The merge needs the memory.
         self.records = Vec::new();
-        let (chunks, sum) = (
-            std::mem::take(&mut self.chunks),
-            std::mem::take(&mut self.sum),
-        );
+        let chunks = std::mem::take(&mut self.chunks);
+        let sum = std::mem::take(&mut self.sum);
         let at_once = (self.records_max / chunks.len()).max(READ_RECORDS_MIN);
         match self.file.take() {
             Some(file) => merge(&file, chunks, at_once, sum, take),

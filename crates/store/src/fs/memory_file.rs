@@ -34,7 +34,8 @@ impl RawFile for MemoryFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let (mut content, end) = (self.0.write(), offset as usize + bytes.len());
+        let mut content = self.0.write();
+        let end = offset as usize + bytes.len();
         if content.len() < end {
             content.resize(end, 0);
         }

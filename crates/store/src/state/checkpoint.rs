@@ -162,7 +162,8 @@ pub(crate) fn next_epoch(cursor: &mut Cursor<'_>) -> Option<(Epoch, EpochPositio
     let count = cursor.count(16)?;
     let mut beyond = Vec::with_capacity(count);
     for _ in 0..count {
-        let (first, last) = (cursor.u64()?, cursor.u64()?);
+        let first = cursor.u64()?;
+        let last = cursor.u64()?;
         // Earlier releases accepted a batch with the greatest sequence. Its items are counted, but
         // it need not be known as applied.
         if first <= SEQUENCE_MAX {

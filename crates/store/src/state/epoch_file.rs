@@ -82,7 +82,9 @@ impl EpochFile {
         frames.load()?;
         let stated = frames.frame.as_slice().try_into().map(u64::from_le_bytes);
         let stated = stated.map_err(|_| frames.bad("the number of epochs is missing"))?;
-        let (mut index, mut count, mut last) = (Vec::new(), 0, None);
+        let mut index = Vec::new();
+        let mut count = 0;
+        let mut last = None;
         while frames.load()? {
             let epochs = decode(&frames)?;
             index.extend(epochs.first().map(|(key, _)| (*key, frames.at)));
@@ -164,7 +166,8 @@ pub(crate) struct LoadedFrame {
 
 /// The epochs of the frame that was loaded last.
 fn decode(frames: &FrameReader) -> Result<Vec<(Epoch, EpochPosition)>, StoreError> {
-    let (mut cursor, mut epochs) = (Cursor::new(&frames.frame), Vec::new());
+    let mut cursor = Cursor::new(&frames.frame);
+    let mut epochs = Vec::new();
     while cursor.remaining() > 0 {
         let epoch = next_epoch(&mut cursor).filter(|(_, part)| part.sequences.beyond().is_empty());
         epochs.push(epoch.ok_or_else(|| frames.bad("a frame has an invalid field"))?);

@@ -94,7 +94,8 @@ mod tests {
         fn epochs_changed_since_a_commit_are_listed(
             commits in prop::collection::vec(prop::collection::vec(0_usize..9, 0..4), 0..20),
         ) {
-            let (mut recent, mut last) = (RecentEpochs::default(), BTreeMap::new());
+            let mut recent = RecentEpochs::default();
+            let mut last = BTreeMap::new();
             for (commit, epochs) in (1..).zip(&commits) {
                 for &epoch in epochs {
                     recent.note(commit, key(epoch));

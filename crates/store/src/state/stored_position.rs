@@ -92,7 +92,8 @@ impl StoredPosition {
     /// # Errors
     /// When the disk cannot be read.
     pub fn part_of(&self, named: &Requirement) -> Result<Requirement, StoreError> {
-        let (mut held, mut loaded) = (Requirement::default(), LoadedFrame::default());
+        let mut held = Requirement::default();
+        let mut loaded = LoadedFrame::default();
         for (epoch, _) in named.iter() {
             if let Some(part) = self.look_up(epoch, &mut loaded)? {
                 held.add_all(epoch, &part.sequences);
@@ -129,7 +130,8 @@ impl StoredPosition {
     }
 
     fn cold_after(&self, after: Option<Epoch>) -> impl Iterator<Item = ReadEpoch> + use<> {
-        let (file, position) = (self.file.clone(), self.clone());
+        let file = self.file.clone();
+        let position = self.clone();
         let stored = file.into_iter().flat_map(move |file| file.after(after));
         stored.filter(move |epoch| {
             !epoch
@@ -188,7 +190,8 @@ impl StoredPosition {
 
     /// Adds everything that `other` contains. Returns the epochs that changed, which are live.
     pub(crate) fn union_with(&mut self, other: &Position) -> Result<Position, StoreError> {
-        let (mut changed, mut loaded) = (Position::default(), LoadedFrame::default());
+        let mut changed = Position::default();
+        let mut loaded = LoadedFrame::default();
         for (epoch, theirs) in other.iter() {
             match self.look_up(epoch, &mut loaded)? {
                 Some(ours) if ours.sequences.includes(&theirs.sequences) => continue,

@@ -176,7 +176,8 @@ impl Tenants {
     /// Adds tenants, which must be absent and differ from each other.
     fn extend(&mut self, names: &[GroupName]) {
         let hash = |name: &GroupName| name_hash(name.as_str(), self.seeds);
-        let (first, end) = (self.names.len(), self.names.len() + names.len());
+        let first = self.names.len();
+        let end = self.names.len() + names.len();
         if end > self.numbers.capacity() {
             self.numbers = HashIndex::new(2 * end, self.names.iter().map(hash));
         }

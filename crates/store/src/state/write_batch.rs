@@ -62,7 +62,8 @@ impl WriteBatch {
         groups: &'n [GroupName],
         committed: &Tenants,
     ) -> impl Iterator<Item = Option<TenantNumber>> + use<'n> {
-        let (unknown, mut numbers) = (TenantNumber(u32::MAX), Vec::new());
+        let unknown = TenantNumber(u32::MAX);
+        let mut numbers = Vec::new();
         committed.numbers(groups.iter(), unknown, &mut numbers);
         numbers.into_iter().zip(groups).map(move |(number, group)| {
             (number != unknown)
@@ -237,7 +238,8 @@ fn name_of<'t>(
     committed: &'t Tenants,
     staged: &'t [GroupName],
 ) -> Option<&'t GroupName> {
-    let (names, at) = (committed.names(), number.0 as usize);
+    let names = committed.names();
+    let at = number.0 as usize;
     let new = || staged.get(at.checked_sub(names.len())?);
     names.get(at).or_else(new)
 }

@@ -37,11 +37,13 @@ fn padded(bytes: &[u8]) -> u128 {
     // The last bytes overlap the first ones, which the shift removes.
     let excess = |of: usize| 8 * (2 * of - bytes.len()) as u32;
     if let (Some(head), Some(tail)) = (bytes.first_chunk(), bytes.last_chunk()) {
-        let (head, tail) = (u64::from_le_bytes(*head), u64::from_le_bytes(*tail));
+        let head = u64::from_le_bytes(*head);
+        let tail = u64::from_le_bytes(*tail);
         return u128::from(head) | u128::from(tail.checked_shr(excess(8)).unwrap_or(0)) << 64;
     }
     if let (Some(head), Some(tail)) = (bytes.first_chunk(), bytes.last_chunk()) {
-        let (head, tail) = (u32::from_le_bytes(*head), u32::from_le_bytes(*tail));
+        let head = u32::from_le_bytes(*head);
+        let tail = u32::from_le_bytes(*tail);
         return u128::from(head) | u128::from(tail.checked_shr(excess(4)).unwrap_or(0)) << 32;
     }
     let bytes = bytes.iter().rev();

@@ -103,7 +103,8 @@ pub(crate) async fn expire(args: &ExpireArgs) -> Result<bool, ExpireError> {
         warner(args.json),
     );
     let service = &service.map_err(Error::Client)?;
-    let (tz, zone) = (args.tz.as_ref(), &args.tz.clone().unwrap_or(TimeZone::UTC));
+    let tz = args.tz.as_ref();
+    let zone = &args.tz.clone().unwrap_or(TimeZone::UTC);
     // The service judges the date, but its message can't name the flag.
     if parse_instant_ms(&args.before, Numbers::Plain, tz) == Err(TimeError::NoOffset) {
         return Err(ExpireError::NoZone);

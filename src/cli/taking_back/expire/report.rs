@@ -57,7 +57,8 @@ pub(super) fn json(plan: &Plan) -> Value {
     let amounts =
         |side: &Amounts| json!({"count": side.count.to_string(), "sum": side.sum.to_string()});
     let meter = |split: &MeterSplit| {
-        let (expiring, staying) = (amounts(&split.expiring), amounts(&split.staying));
+        let expiring = amounts(&split.expiring);
+        let staying = amounts(&split.staying);
         json!({"meter": split.meter, "expiring": expiring, "staying": staying})
     };
     let meters = plan.meters.as_ref().ok();
@@ -77,7 +78,8 @@ fn shown(zone: &TimeZone, instant: Timestamp) -> String {
 }
 
 fn carried_json(split: &MeterSplit) -> Option<Value> {
-    let (wallets, hidden) = (split.carried()?, &split.hidden);
+    let wallets = split.carried()?;
+    let hidden = &split.hidden;
     let merged = Vec::from_iter(hidden.credits.iter().map(|credit| &credit.dimension));
     let balance = |NamedBalance {
                        tenant,

@@ -221,7 +221,8 @@ impl Deletions {
         counted: bool,
     ) -> Result<(), Violation> {
         let (required, attempted) = self.bounds(begun, exact, &item.tenant);
-        let (asked, Item { tenant, id }) = (number(item), item.clone());
+        let asked = number(item);
+        let Item { tenant, id } = item.clone();
         if counted && required.takes_back(asked) {
             return Err(Violation::BroughtBack { tenant, id });
         }
@@ -251,7 +252,8 @@ impl Deletions {
                 (tenant, self.may_be_erased(tenant) && counts[0] == 0)
             }
             (What::Item(item), Shown::Item { counted }) if self.is_declared(&item.tenant) => {
-                let (tenant, void) = (&item.tenant, Key::Void(number(item)));
+                let tenant = &item.tenant;
+                let void = Key::Void(number(item));
                 let (required, attempted) = self.bounds(begun, answer.exact, tenant);
                 let is_right = if flags.voided {
                     !counted && attempted.0.contains(&void)

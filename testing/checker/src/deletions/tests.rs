@@ -73,7 +73,8 @@ fn a_void_that_was_shown_stays() {
     ledger.deletions.attempt(&void());
     let mut may_say = |id, counted, voided| {
         let begun = ledger.begin(read(What::Item(item("t", id))));
-        let (answer, erased) = (exact(Shown::Item { counted }), false);
+        let answer = exact(Shown::Item { counted });
+        let erased = false;
         let flags = Flags { voided, erased };
         ledger.judge(&begun, &answer).is_ok()
             && ledger.deletions.judge_flags(&begun, &answer, flags).is_ok()

@@ -65,7 +65,8 @@ impl Readings {
         let groups = groups.ok_or_else(|| format!("{} answers {answer}", read.path))?;
         let possible = self.possible(read);
         let judge = |models: &[Option<&str>], shown: Option<u128>| {
-            let (mut certain, mut allowed) = (BTreeSet::new(), BTreeSet::new());
+            let mut certain = BTreeSet::new();
+            let mut allowed = BTreeSet::new();
             for versions in possible.values() {
                 let users = BTreeSet::from_iter(versions.iter().map(|version| {
                     let counts =

@@ -127,10 +127,8 @@ pub struct MeterRead {
 impl Readings {
     /// Draws a post, which counts as attempted. Returns its number.
     pub fn draw(&mut self, dice: &mut Dice) -> usize {
-        let (first, voids) = (
-            (self.posts.len() / POSTS_PER_ID) as u64,
-            dice.below(12) == 0,
-        );
+        let first = (self.posts.len() / POSTS_PER_ID) as u64;
+        let voids = dice.below(12) == 0;
         let post = (0..=dice.below(3)).map(|_| {
             // Some are late, so that their ids are in runs.
             let id = dice.of(&[first, first, first / 2]) + dice.below(IDS_AT_ONCE);
@@ -286,7 +284,8 @@ impl Readings {
         if !entries.is_sorted_by_key(|entry| entry["time"].as_str()) {
             return Err(format!("the times do not ascend in {answer}"));
         }
-        let (mut possible, mut sums) = (self.possible(read), BTreeMap::new());
+        let mut possible = self.possible(read);
+        let mut sums = BTreeMap::new();
         for entry in entries {
             let value = entry["values"][read.meter].as_str();
             let value = value.and_then(|text| text.parse::<i64>().ok());
@@ -331,12 +330,14 @@ impl Readings {
         let groups = answer["groups"]
             .as_array()
             .filter(|_| answer["exact"] == true);
-        let (groups, mut sum) = (groups.ok_or(format!("{} answers {answer}", read.path))?, 0);
+        let groups = groups.ok_or(format!("{} answers {answer}", read.path))?;
+        let mut sum = 0;
         for model in MODELS {
             let group = groups
                 .iter()
                 .find(|group| group["dimensions"]["model"] == json!(model));
-            let (shown, (least, most)) = (group.map_or(Some(0), total), self.bounds(read, model));
+            let shown = group.map_or(Some(0), total);
+            let (least, most) = self.bounds(read, model);
             let shown = shown.filter(|sum| (least..=most).contains(sum));
             sum += shown.ok_or(format!("{model:?} must be {least} to {most} in {answer}"))?;
         }

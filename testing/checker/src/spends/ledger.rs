@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn no_outcome_may_exceed_a_quota() {
-        let (mut ledger, new) = (SpendLedger::default(), Outcome::New(QUOTA_MAX));
+        let mut ledger = SpendLedger::default();
+        let new = Outcome::New(QUOTA_MAX);
         let error = race(&mut ledger, 0, Outcome::Unknown).unwrap_err();
         assert_eq!(error, "quota 0: 120 are stored, above the limit of 60");
         let error = race(&mut ledger, 2, new).unwrap_err();

@@ -162,9 +162,12 @@ impl Quota {
 
     /// Records an answer and checks it.
     pub fn judge(&mut self, attempt: Attempt, outcome: Outcome) -> Result<(), SpendViolation> {
-        let (id, max, is_durable) = (attempt.id, self.max, self.is_durable());
+        let id = attempt.id;
+        let max = self.max;
+        let is_durable = self.is_durable();
         let spend = self.spends.get_mut(&id).expect("an attempt of this quota");
-        let (amount, was_new) = (spend.amount, spend.new_total.is_some());
+        let amount = spend.amount;
+        let was_new = spend.new_total.is_some();
         let (total, floor, fits_total) = match outcome {
             Outcome::Unknown => return Ok(()),
             Outcome::New(total) => {
@@ -181,7 +184,8 @@ impl Quota {
                 (total, attempt.floor, total + amount > max)
             }
         };
-        let (unrefused, sum) = (spend.unrefused, self.admitted());
+        let unrefused = spend.unrefused;
+        let sum = self.admitted();
         let is_serial = self.exception.is_none();
         match outcome {
             Outcome::New(_) if is_serial && was_new => Err(SpendViolation::NewTwice(id)),

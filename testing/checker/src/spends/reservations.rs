@@ -36,7 +36,8 @@ impl Call {
     /// What the call may hold at some instant of `during`. Only a refusal is sure to wait for the
     /// release of an overdue estimate.
     fn holds(&self, during: &RangeInclusive<u64>, is_refusal: bool) -> Vec<u64> {
-        let (start_ms, end_ms) = (*during.start(), *during.end());
+        let start_ms = *during.start();
+        let end_ms = *during.end();
         let mut amounts = Vec::from_iter(self.settled.map(|(amount, _)| amount));
         if self
             .settled
@@ -120,7 +121,8 @@ impl Reservations {
             });
         }
         let is_refusal = matches!(outcome, Outcome::Refused(_));
-        let (mut least, mut most) = (own, own);
+        let mut least = own;
+        let mut most = own;
         for (_, other) in self.calls.iter().filter(|(other, _)| *other != id) {
             let amounts = other.holds(&during, is_refusal);
             least += amounts.iter().min().unwrap_or(&0);

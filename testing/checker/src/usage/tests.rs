@@ -139,7 +139,8 @@ fn at_rest_only_the_answer_of_the_model_is_accepted() {
         favourites: vec!["t".to_owned()],
         prefix: "t".to_owned(),
     };
-    let (mut ledger, mut dice) = (Ledger::new(1), Dice::seeded(1));
+    let mut ledger = Ledger::new(1);
+    let mut dice = Dice::seeded(1);
     let mut counted = 0;
     for _ in 0..300 {
         let id = dice.below(40).to_string();

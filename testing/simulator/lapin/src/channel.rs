@@ -114,7 +114,8 @@ async fn take<T: Send + 'static>(
     if !channel.is_open() {
         return Err(Error::lost());
     }
-    let (wire, channel) = (Arc::clone(&channel.closer.0), Arc::downgrade(channel));
+    let wire = Arc::clone(&channel.closer.0);
+    let channel = Arc::downgrade(channel);
     let (done, result) = oneshot::channel();
     let taking = async move {
         wire.send().await?;
@@ -135,7 +136,8 @@ async fn remove(channel: &Handle, queue: ShortString, removal: Removal) -> Resul
     if !channel.is_open() {
         return Err(Error::lost());
     }
-    let (wire, id) = (Arc::clone(&channel.closer.0), channel.id);
+    let wire = Arc::clone(&channel.closer.0);
+    let id = channel.id;
     let removing = tokio::spawn(async move {
         let queue = queue.as_str();
         if wire.send().await.is_err() && !wire.arrives_late().await {
@@ -405,7 +407,8 @@ impl Sent {
             wire.node.disconnect_one(&wire);
             return Err(Error::lost());
         }
-        let (id, confirms) = (channel.id, channel.confirms.load(Ordering::Relaxed));
+        let id = channel.id;
+        let confirms = channel.confirms.load(Ordering::Relaxed);
         let routed = self.route(id, &wire);
         match &routed {
             Ok((_, unconfirmed)) if !unconfirmed.is_empty() => {

@@ -79,7 +79,8 @@ pub(crate) async fn work(cluster: &SimCluster, plan: &Plan) {
 
 impl Clients<'_> {
     fn item_of(&self, number: u64, dice: &mut Dice) -> Item {
-        let (world, tenant) = (&self.cluster.world, tenant(number));
+        let world = &self.cluster.world;
+        let tenant = tenant(number);
         world.ledger.lock().deletions.declare(&tenant);
         let moved = world.elapsed().as_secs() / ID_INTERVAL_S;
         let first = match number {
@@ -125,7 +126,8 @@ impl Clients<'_> {
     /// Pauses, then picks a coordinator. Returns `None` if the coordinator is down or the run is
     /// over.
     async fn next_coordinator(&self, dice: &mut Dice) -> Option<(usize, RunningCoordinator)> {
-        let (world, coordinator) = (&self.cluster.world, dice.below(self.coordinators) as usize);
+        let world = &self.cluster.world;
+        let coordinator = dice.below(self.coordinators) as usize;
         world.pause(PAUSE_MS).await;
         let node = self
             .cluster
@@ -255,7 +257,8 @@ async fn send(
     node: &RunningCoordinator,
     change: &Change,
 ) -> Reply {
-    let (world, keys) = (&cluster.world, change.keys());
+    let world = &cluster.world;
+    let keys = change.keys();
     world.ledger.lock().deletions.attempt(change);
     let may_be_refused = || {
         let deletions = &world.ledger.lock().deletions;
@@ -291,7 +294,8 @@ async fn send(
 
 /// Asks all counters to begin a purge.
 async fn purge(cluster: &SimCluster, node: &RunningCoordinator) {
-    let (world, client) = (&cluster.world, &node.client);
+    let world = &cluster.world;
+    let client = &node.client;
     match request(node, "/purge", Some(String::new())).await {
         None => world.tell(format_args!("a purge at {client}: no answer")),
         Some((200 | 202 | 503, json)) => world.tell(format_args!("a purge at {client}: {json}")),

@@ -50,7 +50,8 @@ pub(super) async fn unannounced(
 /// No coordinator hears another. The holder's confirmation is on its way when a rival takes the
 /// lock. Then all coordinators take the lock at the same moment.
 pub(super) async fn duel(cluster: &SimCluster, coordinators: usize, holder: &RunningCoordinator) {
-    let (broker, nodes) = (&cluster.broker, running(cluster, coordinators));
+    let broker = &cluster.broker;
+    let nodes = running(cluster, coordinators);
     let faults = async {
         sleep(SILENCE - DELAY).await;
         broker.cut(&holder.client, &[Direction::ToClient]);

@@ -97,7 +97,8 @@ pub(super) async fn inject(cluster: &SimCluster, plan: &Plan) {
 }
 
 async fn strike(cluster: &SimCluster, fault: Fault, coordinators: usize) {
-    let (world, broker) = (&cluster.world, &cluster.broker);
+    let world = &cluster.world;
+    let broker = &cluster.broker;
     let Some((number, node)) = holder(cluster, coordinators) else {
         return;
     };
@@ -158,7 +159,8 @@ async fn lose_majority(cluster: &SimCluster, name: &str) {
 
 /// A takeover begins with the declaration of the journal.
 async fn lose_successor(cluster: &SimCluster, coordinators: usize, holder: usize) {
-    let (world, broker) = (&cluster.world, &cluster.broker);
+    let world = &cluster.world;
+    let broker = &cluster.broker;
     let successor = async {
         loop {
             for number in (0..coordinators).filter(|&number| number != holder) {

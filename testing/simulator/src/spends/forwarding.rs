@@ -54,12 +54,15 @@ async fn deliver(
     to: usize,
     spend: ForwardedSpend,
 ) -> Result<SpendAnswer, ForwardError> {
-    let (world, network) = (&cluster.world, &cluster.network);
+    let world = &cluster.world;
+    let network = &cluster.network;
     let node = cluster.coordinator(to).ok_or_else(refused)?;
-    let (from, to) = (coordinator_name(from), coordinator_name(to));
+    let from = coordinator_name(from);
+    let to = coordinator_name(to);
     network.travel(world, &from, &to).await;
     node.life.check().await;
-    let (target, body) = (spend.target(), Bytes::from(spend.encode()));
+    let target = spend.target();
+    let body = Bytes::from(spend.encode());
     let request = node.routes.post(&target, stream::once(ready(Ok(body))));
     let (status, body) = node.run(request).await;
     if node.life.is_over() {

@@ -43,7 +43,8 @@ impl Handover {
 
     /// Injects the fault, and waits for spends. Then restarts the old holder, and heals its links.
     pub(super) async fn check(self, cluster: &SimCluster, coordinators: usize) {
-        let (world, broker) = (&cluster.world, &cluster.broker);
+        let world = &cluster.world;
+        let broker = &cluster.broker;
         let Some((number, node)) = holder(cluster, coordinators) else {
             return world.violated("spends are decided without a lock");
         };

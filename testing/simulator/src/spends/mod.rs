@@ -160,7 +160,8 @@ async fn decides(cluster: &SimCluster, coordinator: usize) -> Result<(), String>
 /// Compares the stored readings with the answers that the clients got.
 async fn verify_stored(cluster: &SimCluster) -> Result<(), String> {
     let node = cluster.coordinator(0).ok_or("no coordinator")?;
-    let (mut readings, to) = (Vec::new(), ORIGIN_S + QUARTER_S);
+    let mut readings = Vec::new();
+    let to = ORIGIN_S + QUARTER_S;
     for tenant in SPENDING {
         let query = format!("meter={METER}&from={ORIGIN_S}&to={to}&consistency=strong&limit=10000");
         let path = format!("/items/{tenant}/readings?{query}");

@@ -108,7 +108,8 @@ impl Cluster {
     /// Seals the cluster as an operator does.
     #[track_caller]
     pub fn seal(&self) {
-        let (url, secret) = (self.amqp_url(), self.secret());
+        let url = self.amqp_url();
+        let secret = self.secret();
         let command = ["cluster", "seal", "--yes", "--amqp-url", &url];
         let sealed = self.operate(&[&command[..], &["--cluster-secret-file", &secret]].concat());
         assert!(

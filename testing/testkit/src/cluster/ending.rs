@@ -75,7 +75,8 @@ pub async fn differences_beside_unnamed(
         for other in names.iter().filter(|other| *other != name) {
             cluster.counter(other).process.pause();
         }
-        let (consistency, who) = (consistency_alone(name, unnamed), format!("{name} alone"));
+        let consistency = consistency_alone(name, unnamed);
+        let who = format!("{name} alone");
         found.extend(difference(cluster, 0, consistency, ledger, &who).await);
         for other in names.iter().filter(|other| *other != name) {
             cluster.counter(other).process.resume();

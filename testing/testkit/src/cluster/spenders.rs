@@ -130,7 +130,8 @@ impl Shared {
     /// Retries most unknown outcomes and abandons the others. Some spends also go to a second
     /// coordinator at the same time.
     async fn spend_until_done(self: Arc<Self>, coordinator: usize, tenant: u64) {
-        let (mut dice, mut retry) = (Dice::new(), None);
+        let mut dice = Dice::new();
+        let mut retry = None;
         let refusals = &self.refusals_by_tenant[tenant as usize];
         while !self.is_done.load(Ordering::SeqCst) {
             let spend = retry.take().unwrap_or_else(|| Spend {
@@ -236,7 +237,8 @@ impl Spenders {
 
 /// The amounts of a quota's readings, by id.
 async fn stored(cluster: &mut Cluster, quota: u64) -> BTreeMap<String, u64> {
-    let (tenant, [from, to]) = (tenant(quota), period(quota));
+    let tenant = tenant(quota);
+    let [from, to] = period(quota);
     let query = format!("from={from}&to={to}&where=quota:{quota}&limit=10000&consistency=strong");
     let list = ending::exact(cluster, 0, &format!("/items/{tenant}/readings?{query}")).await;
     let entry = |reading: &Value| {

@@ -59,7 +59,8 @@ async fn tenants_with_many_meters_do_not_hide_an_unbilled_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn too_many_names_stop_a_closing_only_with_unbilled_usage_in_an_open_period() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     fill_list(&node, "noisy").await;
     let billed = ["noisy", "other"].map(|tenant| reading(tenant, 1, "06-10", 4, 0));
     post(&node, "/readings", json!(billed)).await;
@@ -89,7 +90,8 @@ async fn a_truncated_list_neither_hides_a_typo_nor_invents_one() {
         ),
     ]);
     post(&node, "/readings", rows).await;
-    let (url, period) = (node.url(), "--from 2025-05-01 --to 2025-06-01");
+    let url = node.url();
+    let period = "--from 2025-05-01 --to 2025-06-01";
     for (meter, why) in [
         ("cots", "the meter \"cots\" (the nearest is \"cost\")"),
         ("own:distinct:taem", "no tenant has the dimension \"taem\""),
@@ -136,7 +138,9 @@ async fn a_truncated_list_neither_hides_a_typo_nor_invents_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_without_the_billed_meters_is_noticed_beside_a_truncated_list() {
-    let (live, wrong, books) = (Node::start(&[]), Node::start(&[]), Books::new());
+    let live = Node::start(&[]);
+    let wrong = Node::start(&[]);
+    let books = Books::new();
     post(&live, "/readings", reading("a", 1, "05-10", 5, 0)).await;
     books.close(live.url(), &format!("{MAY} --final-before 2025-06-01"));
     fill_list(&wrong, "noisy").await;
@@ -153,7 +157,8 @@ async fn balances_are_guarded_and_carried_beside_a_truncated_list() {
         using("other", 1, json!({"credits": -70}), json!({})),
     ]);
     post(&node, "/readings", rows).await;
-    let (url, may) = (node.url(), format!("{EXPIRE} 2025-05-02"));
+    let url = node.url();
+    let may = format!("{EXPIRE} 2025-05-02");
     // The noisy tenant's readings stay, so its list is still truncated at the second expiry.
     let old = ["noisy", "other"].map(|tenant| {
         let mut row = using(tenant, 2, json!({"credits": -5}), json!({}));
@@ -306,7 +311,8 @@ async fn a_complete_list_is_used_whole_if_its_division_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_newline_and_its_escape_are_different_groups_in_csv() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     let texts = (0..).zip(["a\nb", r"a\nb", r"a\u000ab"]);
     let rows = texts.map(|(id, text)| using("t", id, json!({"cost": 1}), json!({"u": text})));
     post(&node, "/readings", rows.collect()).await;

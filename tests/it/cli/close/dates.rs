@@ -6,7 +6,8 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_date_before_the_books_leaves_late_readings_billable() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     post(&node, "/readings", reading("a", 1, "05-10", 5, 0)).await;
     books.close(node.url(), &format!("{MAY} --final-before 2024-05-01"));
     for _ in 0..2 {
@@ -21,7 +22,8 @@ async fn a_date_before_the_books_leaves_late_readings_billable() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_zone_rules_add_no_closing_of_an_hour() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     post(&node, "/readings", reading("a", 1, "05-10", 5, 0)).await;
     // Kazakhstan went from +06 to +05 in March 2024.
     let old = "--from 2024-04-01T00:00:00+06:00 --to 2024-05-01T00:00:00+06:00";

@@ -10,7 +10,8 @@ use headcount_testkit::docs::try_run;
 /// The key and the amount of each line.
 fn bill(node: &Node, books: &Books, today: &str) -> Vec<String> {
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/billing");
-    let (url, books) = (node.url(), books.0.path().display());
+    let url = node.url();
+    let books = books.0.path().display();
     let command = format!("python3 bill.py subscriptions.csv {books} --today {today}");
     let ran = try_run(&format!("cd '{example}'; HEADCOUNT_URL={url} {command}")).expect("billed");
     let lines = ran.stdout.lines().map(parsed);
@@ -21,7 +22,8 @@ fn bill(node: &Node, books: &Books, today: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn adjustments_are_priced_in_their_tiers_also_after_a_cancellation() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     let spend = async |tenant: &str, id: u64, user: &str, tokens: u64| {
         let reading = json!({
             "tenant": tenant, "id": id, "time": "2025-02-20T12:00:00Z",

@@ -23,7 +23,8 @@ fn expire(url: &str, day: &str) {
 
 /// May is closed. From May to July, a month's reading has the month's number as id and cost.
 async fn closed_may(flags: &str) -> (Node, Books) {
-    let (node, books) = (Node::start(&["--partitions", "2"]), Books::new());
+    let node = Node::start(&["--partitions", "2"]);
+    let books = Books::new();
     let monthly =
         (5..=7).map(|month| reading("a", month, &format!("0{month}-10"), month as i64, 0));
     post(&node, "/readings", monthly.collect()).await;
@@ -80,7 +81,8 @@ async fn an_expired_open_period_stops_a_closing_until_it_is_made_final() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_period_that_expired_before_its_closing_needs_a_new_folder() {
-    let ((node, books), new) = (closed_may("").await, Books::new());
+    let (node, books) = closed_may("").await;
+    let new = Books::new();
     expire(node.url(), "06-05");
     let from = "--from 2025-06-05T00:00:00Z";
     books.refuses(
@@ -147,7 +149,8 @@ async fn a_horizon_that_rises_during_a_closing_has_the_same_effect() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_reading_that_returns_and_expires_before_its_lookup_is_not_refunded() {
-    let ((_live, books), restored) = (closed_may("").await, Node::start(&[]));
+    let (_live, books) = closed_may("").await;
+    let restored = Node::start(&[]);
     let proxy = before(&restored, "/readings/by-id", |url| {
         let again = reading("a", 5, "05-10", 5, 0).to_string();
         exchange(url, "POST /readings HTTP/1.1", &again);

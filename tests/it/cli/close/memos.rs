@@ -25,7 +25,8 @@ fn without_dimensions(tenant: &str, id: u64, cost: i64, revision: u64) -> Value 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_estimate_is_not_billed_and_its_settlement_is_an_adjustment() {
     for ids in ["text", "hash"] {
-        let (node, books) = (Node::start(&["--reading-ids", ids]), Books::new());
+        let node = Node::start(&["--reading-ids", ids]);
+        let books = Books::new();
         let may = [reading("a", 1, "05-02", 6, 0), open("a", 3), open("a", 5)];
         post(&node, "/readings", json!(may)).await;
         let measures = "--meter cost:max --meter cost:latest --meter cost:distinct:model";
@@ -68,7 +69,8 @@ async fn reserve(node: &Node, id: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reservation_is_billed_when_and_where_it_is_settled() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     post(&node, "/readings", reading("a", 1, "05-02", 6, 0)).await;
     for id in 2..6 {
         reserve(&node, id).await;
@@ -99,7 +101,8 @@ async fn a_reservation_is_billed_when_and_where_it_is_settled() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn zeros_that_become_a_cancellation_after_their_closing_are_no_loss() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     post(&node, "/readings", reading("a", 1, "05-10", 0, 0)).await;
     books.close(node.url(), MAY);
     let mut estimate = reading("a", 1, "05-10", 4000, 0);
@@ -111,7 +114,8 @@ async fn zeros_that_become_a_cancellation_after_their_closing_are_no_loss() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn latest_skips_a_cancellation_but_no_report_of_zero() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     for (tenant, revision) in [("cancelled", 1), ("corrected", 3), ("reported", 0)] {
         let mut zero = reading(tenant, 2, "05-10", 0, revision);
         zero["dimensions"] = json!({});
@@ -130,7 +134,8 @@ async fn latest_skips_a_cancellation_but_no_report_of_zero() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_carry_is_not_billed_but_another_use_of_its_dimension_is() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     let mut own = reading("a", 2, "06-02", 5, 0);
     own["dimensions"] = json!({"carry": "in-2025-06-01"});
     post(&node, "/readings", reading("a", 1, "05-02", 30, 0)).await;
@@ -157,12 +162,11 @@ async fn a_carry_is_not_billed_but_another_use_of_its_dimension_is() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn books_of_format_4_are_continued() {
-    let (node, root) = (Node::start(&[]), Path::new(env!("CARGO_MANIFEST_DIR")));
+    let node = Node::start(&[]);
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let books = copy_of(&root.join("tests/fixtures/memos/books"));
-    let (mut estimate, mut carry) = (
-        reading("a", 3, "05-10", 4_000, 0),
-        reading("a", 4, "06-10", 30, 0),
-    );
+    let mut estimate = reading("a", 3, "05-10", 4_000, 0);
+    let mut carry = reading("a", 4, "06-10", 30, 0);
     estimate["dimensions"]["headcount_reserved"] = json!(true);
     carry["dimensions"] = json!({"carry": "in-2025-06-01T00:00:00Z"});
     let mut free = reading("a", 5, "05-10", 0, 0);

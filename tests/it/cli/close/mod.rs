@@ -85,7 +85,8 @@ impl Books {
     /// Returns the refusal, after which the closings are as they were.
     #[track_caller]
     fn refusal(&self, url: &str, flags: &str) -> Ran {
-        let (before, ran) = (self.closings(), self.run(url, flags));
+        let before = self.closings();
+        let ran = self.run(url, flags);
         let state = (ran.status.code(), self.closings());
         assert_eq!(state, (Some(1), before), "{flags}: {}", ran.stderr);
         ran
@@ -165,7 +166,8 @@ pub(super) fn exchange(url: &str, line: &str, body: &str) -> String {
         return String::new();
     }
     let mut node = TcpStream::connect(url.trim_start_matches("http://")).expect("connected");
-    let (line, length) = (line.trim_end(), body.len());
+    let line = line.trim_end();
+    let length = body.len();
     let head =
         format!("{line}\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {length}");
     write!(node, "{head}\r\n\r\n{body}").expect("sent");
@@ -187,7 +189,8 @@ fn assert_warns(ran: &Ran, warning: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closing_has_its_period_and_what_has_changed_in_earlier_ones() {
-    let (node, books) = (Node::start(&["--partitions", "2"]), Books::new());
+    let node = Node::start(&["--partitions", "2"]);
+    let books = Books::new();
     let may = [("a", 1, 2), ("a", 2, 9), ("a", 3, 4), ("still", 1, 6)];
     let may = may.map(|(tenant, id, cost)| reading(tenant, id, "05-10", cost, 0));
     post(&node, "/readings", json!(may)).await;
@@ -273,7 +276,9 @@ fn changed_books_are_refused(node: &Node, books: &Books) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_that_has_lost_readings_corrections_or_voids_is_refused() {
-    let (live, restored, books) = (Node::start(&[]), Node::start(&[]), Books::new());
+    let live = Node::start(&[]);
+    let restored = Node::start(&[]);
+    let books = Books::new();
     let old = json!([1, 2].map(|id| reading("a", id, "05-10", 5, 0)));
     let new = json!([
         reading("a", 1, "05-10", 6, 1),
@@ -305,7 +310,8 @@ async fn a_service_that_has_lost_readings_corrections_or_voids_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erased_tenant_is_final_and_one_that_the_key_hides_is_an_error() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     let both = ["gone", "hidden"].map(|tenant| reading(tenant, 1, "05-10", 5, 0));
     post(&node, "/readings", json!(both)).await;
     books.close(node.url(), MAY);
@@ -339,10 +345,12 @@ async fn an_erased_tenant_is_final_and_one_that_the_key_hides_is_an_error() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_that_keeps_changing_is_closed_as_last_read_with_each_id_once() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     let all = (0..6).map(|id| reading("a", id, &format!("05-1{id}"), 2, 0));
     post(&node, "/readings", all.collect()).await;
-    let (url, first_pages) = (node.url().to_owned(), Arc::new(AtomicU64::new(0)));
+    let url = node.url().to_owned();
+    let first_pages = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&first_pages);
     let proxy = server(move |(line, _), _| {
         let is_list = line.contains("/readings?");
@@ -369,7 +377,8 @@ async fn a_tenant_that_keeps_changing_is_closed_as_last_read_with_each_id_once()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_write_a_kill_and_a_second_run_leave_no_part_of_a_closing() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     let all = (0..2_000).map(|id| reading("a", id * 7_919_317, "05-10", 1, 0));
     post(&node, "/readings", all.collect()).await;
     let program = headcount().get_program().display().to_string();
@@ -383,7 +392,8 @@ async fn a_failed_write_a_kill_and_a_second_run_leave_no_part_of_a_closing() {
     );
     assert!(books.closings().is_empty());
 
-    let (url, (asked, is_asked)) = (node.url().to_owned(), std::sync::mpsc::channel());
+    let url = node.url().to_owned();
+    let (asked, is_asked) = std::sync::mpsc::channel();
     let hanging = server(move |(line, _), _| {
         while line.contains("/readings?") && asked.send(()).is_ok() {
             std::thread::park();

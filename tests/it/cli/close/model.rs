@@ -255,7 +255,8 @@ impl Free {
             self.has_all_others = true;
             return " --ignore-other-meters".to_owned();
         }
-        let (mut flags, new) = (String::new(), open.len() - 1);
+        let mut flags = String::new();
+        let new = open.len() - 1;
         if self.omitted(service, open).contains(&NEW_METER) && dice.below(2) == 0 {
             open[new].charges.insert(NEW_METER);
             flags += &format!(" --meter {NEW_METER}");
@@ -310,9 +311,15 @@ fn check_entries(books: &Books, entries: &mut Vec<Value>, periods: &[Period], fi
 }
 
 async fn close_months(node: &Node, seed: u64, expires: bool, coverage: &mut Coverage) {
-    let (mut dice, books, tenant) = (Dice::seeded(seed), Books::new(), &format!("t{seed}"));
-    let (mut service, mut periods, mut free) = (Service::default(), Vec::new(), Free::default());
-    let (mut charges, mut first_open, mut entries) = (BTreeSet::new(), 0, Vec::new());
+    let mut dice = Dice::seeded(seed);
+    let books = Books::new();
+    let tenant = &format!("t{seed}");
+    let mut service = Service::default();
+    let mut periods = Vec::new();
+    let mut free = Free::default();
+    let mut charges = BTreeSet::new();
+    let mut first_open = 0;
+    let mut entries = Vec::new();
     for month in FIRST_MONTH..FIRST_MONTH + 6 {
         service.change(node, tenant, &mut dice, month).await;
         // Another tenant shows that the names are no typos, whatever the dice have left out.
@@ -321,7 +328,9 @@ async fn close_months(node: &Node, seed: u64, expires: bool, coverage: &mut Cove
             "values": {"cost": 1, "ms": 1, NEW_METER: 1}, "dimensions": {"model": "l", "user": "u"},
         });
         post(node, "/readings", witness).await;
-        let (from, to, by) = (time(month, 1), time(month + 1, 1), dice.of(&["", "model"]));
+        let from = time(month, 1);
+        let to = time(month + 1, 1);
+        let by = dice.of(&["", "model"]);
         let mut flags = format!("--json --tenant {tenant} --from {from} --to {to} --by={by}");
         flags += dice.of(&["", "", "", " --recheck"]);
         flags += &change_charges(&mut charges, &mut dice);

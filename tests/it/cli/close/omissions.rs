@@ -8,7 +8,8 @@ use super::{Books, MAY, Node, assert_warns, items, output, post, reading};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn readings_without_a_distinct_dimension_are_reported_when_they_are_billed() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     let renamed = |tenant: &str, id, day| {
         let mut posted = reading(tenant, id, day, 5, 0);
         posted["dimensions"] = json!({"model_id": "l"});
@@ -34,7 +35,9 @@ async fn readings_without_a_distinct_dimension_are_reported_when_they_are_billed
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_latest_value_without_a_new_reading_is_reported_once() {
-    let (node, open, with_final) = (Node::start(&[]), Books::new(), Books::new());
+    let node = Node::start(&[]);
+    let open = Books::new();
+    let with_final = Books::new();
     let may = [
         ("silent", 5),
         ("zero", 0),
@@ -74,12 +77,14 @@ fn final_up_to(month: u8) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_without_the_billed_meters_gets_no_period_closed() {
-    let (live, wrong) = (Node::start(&[]), Node::start(&[]));
+    let live = Node::start(&[]);
+    let wrong = Node::start(&[]);
     let both = [(1, "05-10"), (2, "06-10")].map(|(id, day)| reading("a", id, day, 5, 0));
     post(&live, "/readings", json!(both)).await;
     post(&wrong, "/readings", reading("foreign", 1, "06-10", 5, 0)).await;
     for tenants in ["--prefix a", "--tenant a"] {
-        let (books, why) = (Books::new(), "none of the billed meters");
+        let books = Books::new();
+        let why = "none of the billed meters";
         books.close(
             live.url(),
             &format!("{MAY} {tenants} --final-before 2025-06-01"),
@@ -102,7 +107,8 @@ async fn a_service_without_the_billed_meters_gets_no_period_closed() {
 async fn erased_refunded_or_stopped_usage_does_not_suggest_a_wrong_service() {
     let node = Node::start(&[]);
     for tenant in ["erased", "refunded", "stopped"] {
-        let (books, mut flags) = (Books::new(), "");
+        let books = Books::new();
+        let mut flags = "";
         post(&node, "/readings", reading(tenant, 1, "05-10", 5, 0)).await;
         let may = if tenant == "refunded" {
             "--to 2025-06-01"

@@ -20,7 +20,8 @@ fn requests(node: &Node, books: &Books, flags: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn among_many_periods_only_the_changed_one_is_listed() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     let daily = (10..22).map(|day| reading("a", day, &format!("05-{day}"), 2, 0));
     post(&node, "/readings", daily.collect()).await;
     books.close(node.url(), "--meter cost --from 2025-05-10 --to 2025-05-11");
@@ -76,7 +77,8 @@ async fn other_tenants_are_consulted_before_a_name_is_called_a_typo() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_voids_take_few_requests() {
-    let (node, books) = (Node::start(&["--partitions", "2"]), Books::new());
+    let node = Node::start(&["--partitions", "2"]);
+    let books = Books::new();
     let all = (0..1_101).map(|id| reading("a", id, "05-10", 1, 0));
     post(&node, "/readings", all.collect()).await;
     books.close(node.url(), MAY);
@@ -89,7 +91,8 @@ async fn many_voids_take_few_requests() {
 #[tokio::test(flavor = "multi_thread")]
 async fn ids_that_are_too_much_for_one_lookup_are_looked_up_alone() {
     for status in ["400 Bad Request", "414 URI Too Long"] {
-        let (node, books) = (Node::start(&[]), Books::new());
+        let node = Node::start(&[]);
+        let books = Books::new();
         let all = (0..3).map(|id| reading("a", id, "05-10", 1, 0));
         post(&node, "/readings", all.collect()).await;
         books.close(node.url(), MAY);
@@ -107,7 +110,8 @@ async fn ids_that_are_too_much_for_one_lookup_are_looked_up_alone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_moved_id_is_billed_although_its_meters_fit_in_no_answer() {
     let node = Node::start(&["--body-bytes-max=1MiB", "--bodies-bytes-max=8MiB"]);
-    let (books, first) = (Books::new(), format!("{MAY} --ignore-other-meters"));
+    let books = Books::new();
+    let first = format!("{MAY} --ignore-other-meters");
     post(&node, "/readings", reading("a", 0, "05-10", 2, 0)).await;
     books.close(node.url(), &first);
     post(&node, "/readings", reading("a", 0, "06-10", 4, 1)).await;
@@ -124,7 +128,8 @@ async fn a_moved_id_is_billed_although_its_meters_fit_in_no_answer() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ids_are_looked_up_together_if_the_service_cannot_select_meters() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     let all = (0..3).map(|id| reading("a", id, "05-10", 1, 0));
     post(&node, "/readings", all.collect()).await;
     books.close(node.url(), MAY);

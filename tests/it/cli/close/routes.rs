@@ -67,7 +67,8 @@ async fn an_id_has_the_same_answer_alone_and_among_others() {
         let query = String::from_iter(ids.iter().map(|id| format!("&id={id}")));
         node.get(&format!("/readings/by-id?tenant=a{query}")).await
     };
-    let (ids, mut alone) = ([2, 1, 99, 7, 1, 0, 5, 4], Vec::new());
+    let ids = [2, 1, 99, 7, 1, 0, 5, 4];
+    let mut alone = Vec::new();
     for id in ids {
         alone.push(node.get(&format!("/items/a/readings/{id}")).await.json);
     }
@@ -120,10 +121,8 @@ async fn a_lookup_that_can_never_be_sent_is_refused_also_if_escapes_make_it_larg
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lookup_has_only_the_selected_meters() {
     let node = Node::start(&[]);
-    let (mut old, mut new) = (
-        reading("a", 0, "05-10", 0, 3),
-        reading("a", 0, "06-10", 0, 0),
-    );
+    let mut old = reading("a", 0, "05-10", 0, 3);
+    let mut new = reading("a", 0, "06-10", 0, 0);
     (old["values"], new["values"]) = (json!({"a": 1, "b": 2}), json!({"c": 3, "d": 4}));
     post(&node, "/readings", json!([old, new])).await;
     output(

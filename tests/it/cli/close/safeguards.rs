@@ -13,7 +13,8 @@ use super::{
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_meter_with_usage_is_billed_or_ignored() {
-    let (node, books) = (Node::start(&["--partitions", "2"]), Books::new());
+    let node = Node::start(&["--partitions", "2"]);
+    let books = Books::new();
     let mut id = 0;
     for (tenant, days, values) in [
         ("eu-1", "05-10 06-10 07-10", json!({"cost": 1, "ms": 4})),
@@ -49,7 +50,9 @@ async fn a_meter_with_usage_is_billed_or_ignored() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn late_usage_of_a_new_meter_stops_a_closing_until_it_is_billed_or_ignored() {
-    let (node, books, lenient) = (Node::start(&[]), Books::new(), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
+    let lenient = Books::new();
     post(&node, "/readings", reading("a", 1, "05-10", 5, 0)).await;
     books.close(node.url(), MAY);
     lenient.close(node.url(), &format!("{MAY} --ignore-other-meters"));
@@ -96,7 +99,8 @@ async fn a_dimension_that_the_sender_renames_stops_a_later_closing() {
         ),
         ("--by model", "--by="),
     ] {
-        let (books, idle) = (Books::new(), Books::new());
+        let books = Books::new();
+        let idle = Books::new();
         books.close(node.url(), &format!("{MAY} --tenant a {flags}"));
         let why = r#"(the nearest is "model_id") in this period"#;
         books.refuses(node.url(), "--to 2025-07-01", why);
@@ -108,7 +112,9 @@ async fn a_dimension_that_the_sender_renames_stops_a_later_closing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_closing_refuses_what_a_sibling_of_the_same_service_bills() {
-    let (node, other, parent) = (Node::start(&[]), Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let other = Node::start(&[]);
+    let parent = Books::new();
     post(&node, "/readings", reading("a", 1, "05-10", 5, 0)).await;
     let close = |node: &Node, name: &str, flags: &str| {
         let folder = parent.0.path().join(name);
@@ -147,7 +153,8 @@ async fn a_first_closing_refuses_what_a_sibling_of_the_same_service_bills() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_name_in_by_must_be_in_some_billed_sum() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     let mut other = reading("a", 2, "05-10", 0, 0);
     (other["values"], other["dimensions"]) = (json!({"gb": 3}), json!({"disk": "ssd"}));
     post(
@@ -173,7 +180,8 @@ async fn a_new_name_in_by_must_be_in_some_billed_sum() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nested_books_conflict_only_in_the_same_tenant_charge_and_time() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     post(&node, "/readings", reading("a", 1, "05-10", 5, 0)).await;
     books.close(node.url(), &format!("{MAY} --prefix a"));
     let april = "--meter cost --from 2025-04-01 --to 2025-05-01";
@@ -230,7 +238,8 @@ async fn the_key_must_read_every_tenant_that_the_folder_may_have() {
 
 #[test]
 fn only_their_owner_can_read_the_books() {
-    let (node, parent) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let parent = Books::new();
     let folder = parent.0.path().join("books");
     output(
         node.url(),
@@ -246,7 +255,8 @@ fn only_their_owner_can_read_the_books() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_meter_that_has_lost_its_id_is_no_loss_when_another_is_corrected() {
-    let (live, books) = (Node::start(&[]), Books::new());
+    let live = Node::start(&[]);
+    let books = Books::new();
     let restored = Node::start(&["--reading-ids", "hash"]);
     let mut first = reading("a", 1, "05-10", 20, 0);
     first["values"]["ms"] = json!(100);
@@ -264,7 +274,8 @@ async fn a_meter_that_has_lost_its_id_is_no_loss_when_another_is_corrected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reopened_tenant_is_named_only_for_usage_that_was_never_billed() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     let billed = reading("a", 1, "05-10", 5, 0);
     post(&node, "/readings", billed.clone()).await;
     books.close(node.url(), MAY);
@@ -282,7 +293,9 @@ async fn a_reopened_tenant_is_named_only_for_usage_that_was_never_billed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_correction_stops_a_closing_though_it_was_never_billed() {
-    let (live, restored, books) = (Node::start(&[]), Node::start(&[]), Books::new());
+    let live = Node::start(&[]);
+    let restored = Node::start(&[]);
+    let books = Books::new();
     for node in [&live, &restored] {
         post(node, "/readings", reading("a", 1, "05-10", 900, 0)).await;
     }
@@ -298,7 +311,9 @@ async fn a_lost_correction_stops_a_closing_though_it_was_never_billed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_void_stops_a_closing_though_its_reading_counts_in_another_period() {
-    let (live, restored, books) = (Node::start(&[]), Node::start(&[]), Books::new());
+    let live = Node::start(&[]);
+    let restored = Node::start(&[]);
+    let books = Books::new();
     post(&live, "/readings", reading("a", 1, "05-10", 5, 0)).await;
     books.close(live.url(), MAY);
     post(&live, "/readings/voids", items("a", 1, 1)).await;
@@ -314,7 +329,9 @@ async fn a_lost_void_stops_a_closing_though_its_reading_counts_in_another_period
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_loss_stops_a_closing_unless_its_period_was_final_before() {
-    let (live, empty, books) = (Node::start(&[]), Node::start(&[]), Books::new());
+    let live = Node::start(&[]);
+    let empty = Node::start(&[]);
+    let books = Books::new();
     let both = [(1, "05-10"), (2, "06-10")].map(|(id, day)| reading("a", id, day, 5, 0));
     post(&live, "/readings", json!(both)).await;
     books.close(live.url(), MAY);
@@ -331,14 +348,16 @@ async fn a_loss_stops_a_closing_unless_its_period_was_final_before() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_reading_that_arrives_between_list_and_lookup_is_not_refunded() {
-    let (live, restored) = (Node::start(&[]), Node::start(&[]));
+    let live = Node::start(&[]);
+    let restored = Node::start(&[]);
     for (tenant, cost, revision, flags, rows) in [
         ("retry", 9, 0, "", ""),
         ("forced", 9, 0, " --refund-missing", ""),
         ("tie", 7, 0, "", "tie,cost,05-01,06-01,-2,0,true,7"),
         ("newer", 3, 1, "", "newer,cost,05-01,06-01,-6,0,true,3"),
     ] {
-        let (books, url) = (Books::new(), restored.url().to_owned());
+        let books = Books::new();
+        let url = restored.url().to_owned();
         post(&live, "/readings", reading(tenant, 1, "05-10", 9, 0)).await;
         books.close(live.url(), &format!("{MAY} --tenant {tenant}"));
         let proxy = server(move |(line, _), _| {
@@ -359,7 +378,9 @@ async fn a_lost_reading_that_arrives_between_list_and_lookup_is_not_refunded() {
 /// The reason for the order of the steps in docs/guides/deleting.md.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closing_links_a_name_to_its_alias_unless_the_period_was_final_before() {
-    let (node, first, late) = (Node::start(&[]), Books::new(), Books::new());
+    let node = Node::start(&[]);
+    let first = Books::new();
+    let late = Books::new();
     let post_as = async |user: &str, revision| {
         let mut named = reading("a", 1, "05-10", 5, revision);
         named["dimensions"] = json!({"user": user});
@@ -382,7 +403,8 @@ async fn a_closing_links_a_name_to_its_alias_unless_the_period_was_final_before(
 
 #[test]
 fn the_rule_for_line_ends_is_added_once_to_the_users_own_attributes() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     let path = books.0.path().join(".gitattributes");
     books.close(node.url(), &format!("{MAY} --tenant a"));
     assert_eq!(fs::read_to_string(&path).expect("read"), "*Z/* -text\n");

@@ -8,7 +8,8 @@ use super::{Books, MAY, Node, assert_warns, at, exchange, parsed, post, reading,
 
 /// Bills `cost` in May, and only `ms` in June. Each month from May to July costs 5.
 async fn stopped_in_june() -> (Node, Books) {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     let monthly = (5..=7).map(|month| reading("a", month, &format!("0{month}-10"), 5, 0));
     let other = json!({"tenant": "b", "id": 1, "values": {"ms": 1}});
     post(&node, "/readings", monthly.chain([other]).collect()).await;
@@ -46,7 +47,8 @@ async fn a_stopped_meter_is_adjusted_without_warnings_and_resumes_after_its_gap(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn flags_that_cannot_stop_a_meter_are_refused() {
-    let (node, books) = (Node::start(&[]), Books::new());
+    let node = Node::start(&[]);
+    let books = Books::new();
     post(&node, "/readings", reading("a", 1, "05-10", 5, 0)).await;
     books.refuses(
         node.url(),

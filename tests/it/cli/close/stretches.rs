@@ -101,7 +101,8 @@ async fn the_stretches_that_release_0_9_has_booked_are_not_listed_again() {
 
 /// A proxy that moves an id of May to June before each of the first `moves` lists of June.
 fn correcting(node: &Node, moves: u64) -> Server {
-    let (url, lists) = (node.url().to_owned(), AtomicU64::new(0));
+    let url = node.url().to_owned();
+    let lists = AtomicU64::new(0);
     server(move |(line, _), _| {
         if line.contains("/readings?") && line.contains("from=2025-06-01") {
             let id = lists.fetch_add(1, Ordering::Relaxed);
@@ -143,7 +144,8 @@ async fn a_busy_tenant_is_billed_each_id_once_and_the_next_closing_catches_up() 
     let node = node_with_may().await;
     let books = close_may(&node, SUMS);
     post(&node, "/readings", moved_to_june(0)).await;
-    let (url, ids) = (node.url().to_owned(), AtomicU64::new(1));
+    let url = node.url().to_owned();
+    let ids = AtomicU64::new(1);
     let proxy = server(move |(line, _), _| {
         let moved = moved_to_june(ids.fetch_add(1, Ordering::Relaxed));
         exchange(&url, "POST /readings HTTP/1.1", &moved.to_string());
@@ -160,7 +162,8 @@ async fn a_busy_tenant_is_billed_each_id_once_and_the_next_closing_catches_up() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reading_whose_meters_were_corrected_in_turn_comes_back_whole() {
-    let (live, restored) = (node_with_may().await, node_with_may().await);
+    let live = node_with_may().await;
+    let restored = node_with_may().await;
     let books = close_may(&live, SUMS);
     for (month, values) in [(7, json!({"cost": 9})), (8, json!({"ms": 9}))] {
         post(&live, "/readings", reading(5, 5, month, &values)).await;
@@ -177,8 +180,10 @@ async fn a_reading_whose_meters_were_corrected_in_turn_comes_back_whole() {
 /// A late reading, a correction or a void. Ids and times are few, so that changes meet.
 fn random_change(dice: &mut Dice, revision: u64) -> (&'static str, Value) {
     let mut place = || dice.of(&[0, 2_995, 4_000, 5_995, READINGS, 7_500]) + dice.below(8);
-    let (id, elsewhere) = (place(), place());
-    let (cost, ms) = (dice.below(120) as i64 - 10, dice.below(9));
+    let id = place();
+    let elsewhere = place();
+    let cost = dice.below(120) as i64 - 10;
+    let ms = dice.below(9);
     let values = dice.of(&[
         json!({"cost": cost}),
         json!({"ms": ms}),
@@ -219,10 +224,8 @@ fn outcome(books: &Books, ran: &Ran) -> (Option<i32>, Vec<String>, String, Vec<S
 #[track_caller]
 fn close_both_ways(books: &Books, url: &str, flags: &str, seed: u64) -> bool {
     let copy = copy_of(books.0.path());
-    let (short, complete) = (
-        books.run(url, flags),
-        copy.run(url, &format!("{flags} --recheck")),
-    );
+    let short = books.run(url, flags);
+    let complete = copy.run(url, &format!("{flags} --recheck"));
     assert_eq!(
         outcome(books, &short),
         outcome(&copy, &complete),
@@ -236,7 +239,8 @@ fn close_both_ways(books: &Books, url: &str, flags: &str, seed: u64) -> bool {
 
 /// Returns the number of closings that stopped at a loss.
 async fn change_and_close(seed: u64) -> usize {
-    let (live, restored) = (node_with_may().await, node_with_may().await);
+    let live = node_with_may().await;
+    let restored = node_with_may().await;
     let (books, first_month) = match seed % 3 {
         0 => (close_may(&live, SUMS), 7),
         1 => (close_may(&live, &format!("{SUMS} {MEASURES}")), 7),
@@ -247,7 +251,8 @@ async fn change_and_close(seed: u64) -> usize {
             (copy_of(&root.join("tests/fixtures/45519acf/books")), 8)
         }
     };
-    let (mut dice, mut losses) = (Dice::seeded(seed), 0);
+    let mut dice = Dice::seeded(seed);
+    let mut losses = 0;
     for (round, month) in (first_month..first_month + 4).enumerate() {
         for _ in 0..dice.of(&[2, 12]) {
             let (path, body) = random_change(&mut dice, 1 + round as u64);

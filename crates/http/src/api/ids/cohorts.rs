@@ -105,7 +105,8 @@ pub(crate) async fn get_cohorts(
         ))
     })?;
     let read = read_one(&app, &caller, &query, options).await?;
-    let (boundaries, mut counts) = (schedule.boundaries(), read.value.buckets.into_iter());
+    let boundaries = schedule.boundaries();
+    let mut counts = read.value.buckets.into_iter();
     let cohorts = boundaries.array_windows().enumerate();
     let cohorts = cohorts.map(|(at, [from, to])| Cohort {
         from,

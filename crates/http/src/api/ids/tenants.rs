@@ -119,7 +119,9 @@ pub(super) async fn page(
     }
     .into_iter()
     .peekable();
-    let (mut tenants, mut exact, mut more) = (Vec::new(), true, false);
+    let mut tenants = Vec::new();
+    let mut exact = true;
+    let mut more = false;
     let mut missing_partitions = BTreeSet::new();
     let deadline = Instant::now() + Duration::from_millis(TIMEOUT_MS_MAX);
     // A page has the tenants of one part, so that it is read at one moment.
@@ -370,7 +372,8 @@ mod tests {
         ) {
             let key = key(&tenants, &prefixes);
             prop_assume!(key.is_restricted());
-            let (mut listed, mut after) = (Vec::new(), None);
+            let mut listed = Vec::new();
+            let mut after = None;
             loop {
                 let range = TenantRange { prefix: prefix.clone(), after: after.clone(), limit };
                 let parts = parts_of(&key, &range);

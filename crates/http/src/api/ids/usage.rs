@@ -152,7 +152,8 @@ pub(crate) async fn get_usage(
     let question = Question::parse(&params)?;
     let query = question.query(vec![tenant], &grant)?;
     let read = read_one(&app, &caller, &query, options).await?;
-    let (usage, schedule) = (read.value, &question.schedule);
+    let usage = read.value;
+    let schedule = &question.schedule;
     let erased = usage.total == 0 && app.is_erased(&name).await;
     let boundaries = schedule.boundaries();
     let answer = UsageAnswer {
@@ -195,7 +196,8 @@ pub(crate) async fn get_all_usage(
     params.only(AllUsageParams::ALL)?;
     let mut options = params.read_options(app.coordinator.partitioning())?;
     let question = Question::parse(&params)?;
-    let (schedule, measure) = (&question.schedule, question.measure);
+    let schedule = &question.schedule;
+    let measure = question.measure;
     let mut range = tenants::range(&params)?;
     range.limit = range.limit.min(UsageQuery::tenants_max(&question.period));
     let share = key_name(&grant).map_or(Share::Listing, Share::Key);
@@ -333,7 +335,8 @@ pub(super) async fn read_one(
     query: &UsageQuery,
     mut options: ReadOptions,
 ) -> Result<Read<Usage>, Problem> {
-    let (share, lane) = (query.share(), query.measure().into());
+    let share = query.share();
+    let lane = query.measure().into();
     let admitted = app.coordinator.admit_read(share, lane, &mut options);
     let _permit = caller.unless_gone(admitted).await??;
     let read = read(app, caller, query, options).await?;

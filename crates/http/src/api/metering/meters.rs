@@ -218,7 +218,8 @@ impl<'a> Writer<'a> {
 
     /// `end` is where the page ends.
     pub(super) fn frame<T>(&self, held: &'a Reserved<T>, end: Option<&PageEnd>) -> MeterFrame<'a> {
-        let (read, unknown) = (&held.read, held.unknown.iter().map(String::as_str));
+        let read = &held.read;
+        let unknown = held.unknown.iter().map(String::as_str);
         MeterFrame {
             meter: &self.asked.meter,
             measure: self.asked.aggregate.as_str(),
@@ -290,10 +291,8 @@ pub(crate) async fn get_meter(
 ) -> Result<Whole, Problem> {
     params.only(MeterReadParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
-    let (tenant, schedule) = (
-        grant.tenant(&name)?,
-        schedule_at(Resolution::Millisecond, &params)?,
-    );
+    let tenant = grant.tenant(&name)?;
+    let schedule = schedule_at(Resolution::Millisecond, &params)?;
     let spans = vec![TenantSpan::One(tenant.clone())];
     let mut asked = page_of(spans, &meter, &schedule, &params)?;
     asked.limits.0 = 1;
@@ -352,10 +351,8 @@ pub(crate) async fn get_meter_run(
 ) -> Result<Whole, Problem> {
     params.only(RunParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
-    let (schedule, least) = (
-        schedule_at(Resolution::Millisecond, &params)?,
-        meter_query::at_least(&params)?,
-    );
+    let schedule = schedule_at(Resolution::Millisecond, &params)?;
+    let least = meter_query::at_least(&params)?;
     let spans = spans(&grant, params.text(known::PREFIX)?.unwrap_or_default());
     let asked = page_of(spans, &meter, &schedule, &params)?;
     let planner = app.planner(&grant);
@@ -413,7 +410,8 @@ pub(crate) async fn get_meters(
     let planner = app.planner(&grant);
     let read = |options| planner.ask(question, options);
     let read = caller.plan(options, read).await?;
-    let (truncated, exact) = (read.value.has_more_names, read.exact);
+    let truncated = read.value.has_more_names;
+    let exact = read.exact;
     answer_with_names(&app, &grant, read.value.names, |meters| MetersAnswer {
         tenant: &name,
         meters,
@@ -447,7 +445,8 @@ pub(crate) async fn get_all_meters(
     let question = MeterQuestion::NamesIn(spans(&grant, prefix));
     let read = |options| planner.ask(question, options);
     let read = caller.plan(options, read).await?;
-    let (truncated, exact) = (read.value.has_more_names, read.exact);
+    let truncated = read.value.has_more_names;
+    let exact = read.exact;
     answer_with_names(&app, &grant, read.value.names, |meters| AllMetersAnswer {
         meters,
         truncated,

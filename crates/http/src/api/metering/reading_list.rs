@@ -92,7 +92,8 @@ pub(crate) struct ReadingsAnswer<'a> {
 
 /// Returns the period in Unix milliseconds, with an optional warning.
 fn period(params: &QueryParams) -> Result<(Range<u64>, Option<&'static str>), Problem> {
-    let (from, to) = (params.one(known::LIST_FROM)?, params.one(known::LIST_TO)?);
+    let from = params.one(known::LIST_FROM)?;
+    let to = params.one(known::LIST_TO)?;
     if from.or(to).is_none() {
         return params.zone().map(|_| (0..Quarter::LAST.start_ms(), None));
     }
@@ -151,7 +152,8 @@ pub(crate) async fn get_readings(
 ) -> Result<Whole, Problem> {
     params.only(ListParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
-    let (tenant, (times_ms, warning)) = (grant.tenant(&name)?, period(&params)?);
+    let tenant = grant.tenant(&name)?;
+    let (times_ms, warning) = period(&params)?;
     let asked = list_of(tenant, times_ms, &params)?;
     let planner = app.planner(&grant);
     let (held, expired_before) = if params.one(known::LIST_FROM)?.is_some() {

@@ -164,7 +164,8 @@ pub(crate) async fn get_reading(
 ) -> Result<Whole, Problem> {
     params.only(ReadParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
-    let (tenant, hash) = (grant.tenant(&name)?, item_hash(&id)?);
+    let tenant = grant.tenant(&name)?;
+    let hash = item_hash(&id)?;
     let question = MeterQuestion::Versions(tenant, hash);
     let planner = app.planner(&grant);
     let read = |options| planner.ask(question, options);
@@ -210,10 +211,8 @@ pub(crate) async fn get_readings_by_id(
     mut params: QueryParams,
 ) -> Result<Whole, Problem> {
     params.only(ByIdParams::ALL)?;
-    let (name, options) = (
-        params.take(TENANT)?,
-        params.read_options(app.coordinator.partitioning())?,
-    );
+    let name = params.take(TENANT)?;
+    let options = params.read_options(app.coordinator.partitioning())?;
     let ids = Vec::from_iter(params.all(IDS));
     let selection = Selection {
         meters: meter_query::meters(&params)?,
@@ -251,7 +250,7 @@ pub(crate) async fn by_id(
             .flat_map(|hash| meters_by_id(&read.value, *hash)),
     );
     off_workers_if(is_long, move || {
-        let (read, unknown) = (read, Versions::default());
+        let unknown = Versions::default();
         let found = BTreeSet::from_iter(&hashes).into_iter().map(|hash| {
             let found = read.value.by_id.get(hash);
             let versions = found.map_or(Some(&unknown), Option::as_ref)?;

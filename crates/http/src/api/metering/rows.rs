@@ -58,7 +58,8 @@ pub(super) fn with_entries(answer: &impl Serialize, entries: &[Entry]) -> Bytes 
 
 /// Writes a [`ListedReading`](super::reading_list::ListedReading).
 fn write_entry(json: &mut JsonWriter<'_>, entry: &Entry) {
-    let (id, parts) = (entry.id.as_deref(), entry.version.parts());
+    let id = entry.id.as_deref();
+    let parts = entry.version.parts();
     json.raw("{")
         .reading(id, &UtcTime(parts.time_ms), &parts)
         .raw("}");

@@ -31,7 +31,8 @@ pub(crate) fn report(view: &CounterInfo) {
         );
     }
     if let Some(placement) = &view.placement {
-        let (members, online) = (placement.members.len(), placement.online.len());
+        let members = placement.members.len();
+        let online = placement.online.len();
         set(telemetry::COUNTER_QUEUE_MEMBERS, members as f64);
         set(telemetry::COUNTER_QUEUE_MEMBERS_ONLINE, online as f64);
         metrics::gauge!(telemetry::BROKER_NODES).set(placement.nodes.len() as f64);

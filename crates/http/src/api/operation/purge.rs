@@ -78,7 +78,8 @@ pub(crate) async fn post_purge(
 ) -> Result<Whole, Problem> {
     grant.check_unrestricted("a purge")?;
     query.only(PurgeParams::ALL)?;
-    let (readings, coordinator) = (query.flag(READINGS)?, &app.coordinator);
+    let readings = query.flag(READINGS)?;
+    let coordinator = &app.coordinator;
     let begun = if readings {
         coordinator.purge_readings().await
     } else {
@@ -112,10 +113,8 @@ pub(crate) async fn get_purge(
     query: QueryParams,
 ) -> Result<Whole, Problem> {
     grant.check_unrestricted("a purge")?;
-    let (readings, mut counters) = (
-        query.flag(READINGS)?,
-        app.coordinator.purge_progress().await,
-    );
+    let readings = query.flag(READINGS)?;
+    let mut counters = app.coordinator.purge_progress().await;
     for CounterPurge { progress, .. } in &mut counters {
         if readings && !progress.readings {
             let why = "no purge of readings has finished since its start";

@@ -258,7 +258,8 @@ impl<'a> Post<'a> {
         self.grant.take_items(0)?;
         // If the URL's own tenant is forbidden, the key is wrong: the sender must keep its items.
         let may_leave_out = !self.kind.is_void() && !query.names_tenant();
-        let (partial, names_fields) = (query.partial, query.names_fields());
+        let partial = query.partial;
+        let names_fields = query.names_fields();
         let declared = Declared::new(self.app, self.kind, query, headers)?;
         let is_cloud_event_batch = declared.spec.encoding == Encoding::CloudEventBatch;
         let head = Head {
@@ -287,14 +288,16 @@ impl<'a> Post<'a> {
         headers: HeaderMap,
         body: Body,
     ) -> Result<Parsed, Problem> {
-        let (app, client) = (self.app, self.grant.client());
+        let app = self.app;
+        let client = self.grant.client();
         let head = self.head(query, &headers)?;
         let (body, mut permit) = app.bodies.receive(client, body).await?;
         let is_small = body.len() <= PARSE_INLINE_BYTES_MAX;
         if head.declared.packing.is_none() && (is_small || head.declared.ignores_body()) {
             return self.parse(head, &headers, &body, permit);
         }
-        let (declared, validity) = (head.declared, Validity::now(app, self.grant, head.left_out));
+        let declared = head.declared;
+        let validity = Validity::now(app, self.grant, head.left_out);
         let limits = app.limits.bodies;
         // A large body counts against its client's quota already.
         if is_small && !permit.may_wait() {
@@ -358,7 +361,9 @@ impl<'a> Post<'a> {
 
     /// Makes the items durable, and returns the JSON of the response.
     async fn commit(&mut self, parsed: Parsed) -> Result<Bytes, Problem> {
-        let (app, grant, kind) = (self.app, self.grant, self.kind);
+        let app = self.app;
+        let grant = self.grant;
+        let kind = self.kind;
         let Parsed {
             items,
             permit,

@@ -160,7 +160,8 @@ impl Expected {
             };
             format!("unknown {noun} {}{more}", Vec::from_iter(listed).join(", "))
         };
-        let (required, optional) = (self.required.join(", "), self.optional.join(", "));
+        let required = self.required.join(", ");
+        let optional = self.optional.join(", ");
         text = format!("{text}; expected one object with {required}, and optionally {optional}");
         let is_other_case = |name: &&String| known().any(|known| known.eq_ignore_ascii_case(name));
         let is_nested = |name: &&String| found[*name].get().starts_with(['[', '{']);

@@ -40,7 +40,8 @@ async fn decide(
 ) -> Result<Response, Problem> {
     let mut spend: ForwardedSpend = receive(&app.bodies, &headers, body).await?;
     spend.keeps_id = query.flag(KEEPS_ID)?;
-    let (tenant, spender) = (spend.tenant.clone(), Spender::forwarded(spend.key.clone()));
+    let tenant = spend.tenant.clone();
+    let spender = Spender::forwarded(spend.key.clone());
     let outcome = app.spends.spend(spender, spend.into()).await;
     if app.is_erased(tenant.as_str()).await {
         return Ok(message(&SpendAnswer::Erased));

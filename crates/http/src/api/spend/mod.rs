@@ -254,7 +254,8 @@ impl SpendRequest<'_> {
             return Err(unauthorized().into());
         }
         grant.take_items(1)?;
-        let (began, tenant) = (Instant::now(), spend.tenant().clone());
+        let began = Instant::now();
+        let tenant = spend.tenant().clone();
         let skipped = spend.skipped_limits();
         let spender = Spender {
             key: key_name(grant),

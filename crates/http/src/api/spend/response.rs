@@ -47,7 +47,8 @@ pub(super) fn render(
     skipped: Vec<bool>,
     earlier: HeldTokens,
 ) -> Result<Bytes, Failure> {
-    let (decision, token) = (decided.decision, decided.token);
+    let decision = decided.decision;
+    let token = decided.token;
     let limits = (decision.limits.into_iter().zip(skipped))
         .map(|(standing, skipped)| LimitState::new(standing, skipped))
         .collect();

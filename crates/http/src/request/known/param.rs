@@ -84,7 +84,8 @@ impl Param {
 
     fn bounded_schema(self) -> RefOr<Schema> {
         let mut schema = (self.schema)();
-        let (min, max) = ((self.min > 0).then_some(self.min), Some(self.max));
+        let min = (self.min > 0).then_some(self.min);
+        let max = Some(self.max);
         match &mut schema {
             _ if self.max == usize::MAX => {}
             RefOr::T(Schema::Array(list)) => (list.min_items, list.max_items) = (min, max),

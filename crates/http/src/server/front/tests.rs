@@ -123,11 +123,10 @@ async fn statuses(parts: &[(Duration, &str)]) -> Vec<u16> {
 
 #[tokio::test(start_paused = true)]
 async fn a_response_does_not_tell_which_path_its_request_took() {
-    let (one, other) = (routes().await, routes().await);
-    let (long, three) = (
-        "x".repeat(BODY_BYTES_MAX + 1),
-        format!("[{ITEM},{ITEM},{ITEM}]"),
-    );
+    let one = routes().await;
+    let other = routes().await;
+    let long = "x".repeat(BODY_BYTES_MAX + 1);
+    let three = format!("[{ITEM},{ITEM},{ITEM}]");
     let posts = [
         ("", ITEM),
         ("", r#"[{"id":"6","tenant":"a/b"},{"id":"5","tenant":"é"}]"#),
@@ -204,14 +203,16 @@ async fn the_front_answers_posts_spends_and_counts_and_leaves_the_rest_whole() {
         "POST /ite".to_owned(),
     ] {
         let rest = other + &fast[0];
-        let (input, mut output) = (fast.concat() + &rest, Vec::new());
+        let input = fast.concat() + &rest;
+        let mut output = Vec::new();
         let front = Front {
             stream: &mut tokio::io::join(input.as_bytes(), &mut output),
             fast_path: &fast_path,
             caller: &Caller::default(),
             idle_timeout: IDLE,
         };
-        let (unread, deadline) = (Vec::new(), Instant::now() + IDLE);
+        let unread = Vec::new();
+        let deadline = Instant::now() + IDLE;
         let handover = front
             .run(Handover { unread, deadline }, pin!(pending()))
             .await;
@@ -226,7 +227,8 @@ async fn the_front_answers_posts_spends_and_counts_and_leaves_the_rest_whole() {
 
 #[tokio::test(start_paused = true)]
 async fn requests_may_be_cut_anywhere() {
-    let (fast, other) = (post("/items", "", ITEM), without_body("GET", "/healthz"));
+    let fast = post("/items", "", ITEM);
+    let other = without_body("GET", "/healthz");
     let text = [&*fast, &fast, &other, &fast].concat();
     for pause in [BODY_WAIT_MAX / 2, BODY_WAIT_MAX * 2] {
         for at in (1..text.len()).step_by(7) {
@@ -238,9 +240,11 @@ async fn requests_may_be_cut_anywhere() {
 
 #[tokio::test(start_paused = true)]
 async fn a_handover_does_not_prolong_a_timeout() {
-    let (request, second) = (post("/items", "", ITEM), Duration::from_secs(1));
+    let request = post("/items", "", ITEM);
+    let second = Duration::from_secs(1);
     let (begin, end) = request.split_at(5);
-    let (whole, in_time) = ((Duration::ZERO, &*request), (IDLE - second, &*request));
+    let whole = (Duration::ZERO, &*request);
+    let in_time = (IDLE - second, &*request);
     assert_eq!(statuses(&[whole, in_time, in_time]).await, [200; 3]);
     assert_eq!(statuses(&[whole, (IDLE + second, &request)]).await, [200]);
     let slow = [whole, (IDLE - 2 * second, begin), (second, end)];
@@ -255,7 +259,8 @@ async fn a_handover_does_not_prolong_a_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn a_return_to_the_front_does_not_change_a_timeout() {
-    let (request, second) = (post("/items", "", ITEM), Duration::from_secs(1));
+    let request = post("/items", "", ITEM);
+    let second = Duration::from_secs(1);
     let (begin, end) = request.split_at(5);
     let probe = without_body("GET", "/healthz");
     for (first, rest) in [(probe.clone(), &*request), (probe + begin, end)] {

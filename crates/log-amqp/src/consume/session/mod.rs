@@ -267,7 +267,8 @@ impl ConsumerSession {
         dialer: &mut Dialer,
         consuming: &mut Option<DeliveryStream>,
     ) -> End {
-        let (store_status, outbox) = (Arc::clone(&self.store_status), self.outbox.clone());
+        let store_status = Arc::clone(&self.store_status);
+        let outbox = self.outbox.clone();
         let mut renewals = Renewals::new(broker, self.name.clone(), store_status, outbox);
         let here = match self.find_cluster(broker).await {
             Ok(here) => here,
@@ -309,7 +310,8 @@ impl ConsumerSession {
         renewals: &mut Renewals,
         here: ProbeResult,
     ) -> Result<DeliveryStream, End> {
-        let (mut peers, mut has_arrived) = (None, false);
+        let mut peers = None;
+        let mut has_arrived = false;
         loop {
             check_layout(broker).await?;
             let store_status = self.status_to_decide();

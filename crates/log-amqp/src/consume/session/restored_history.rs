@@ -114,10 +114,8 @@ impl ConsumerSession {
         own: &ServiceClaim,
         taken_at_ms: u64,
     ) -> Result<bool, End> {
-        let (is_founder, is_forced) = (
-            facts.founding && !facts.started,
-            (self.store_status)().adopted,
-        );
+        let is_founder = facts.founding && !facts.started;
+        let is_forced = (self.store_status)().adopted;
         if is_founder {
             // Do this first, so that a refusal does not leave an empty cluster that reports exact
             // answers.

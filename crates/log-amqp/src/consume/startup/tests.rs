@@ -351,7 +351,8 @@ fn a_founder_hears_a_coordinator_and_then_all_its_counters() {
     let mut nodes = Nodes::default();
     let mut after = |announcement: Announcement| {
         let node = announcement.name.clone();
-        let (announcement, seen_at) = (announcement.into(), Instant::now());
+        let announcement = announcement.into();
+        let seen_at = Instant::now();
         nodes.insert(
             node,
             HeardNode {

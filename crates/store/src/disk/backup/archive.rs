@@ -34,7 +34,8 @@ pub(super) struct Archive {
 impl Archive {
     /// Lists the files in `path`; `None` if no backup stream begins where an origin could end.
     pub(super) fn open(path: &Path) -> io::Result<Option<Self>> {
-        let (file, mut start) = (File::open(path)?, Vec::new());
+        let file = File::open(path)?;
+        let mut start = Vec::new();
         (&file).take(origin::BYTES_MAX).read_to_end(&mut start)?;
         let Some(stream_at) = memchr::memmem::find(&start, &MAGIC) else {
             return Ok(None);
@@ -61,7 +62,8 @@ impl Archive {
 
     /// Checks the stream as a restore does.
     pub(super) fn check(&self) -> Result<(), BackupError> {
-        let (mut check, mut bytes) = (BackupCheck::default(), vec![0; READ_BYTES]);
+        let mut check = BackupCheck::default();
+        let mut bytes = vec![0; READ_BYTES];
         for at in self.stream.clone().step_by(READ_BYTES) {
             bytes.truncate((self.stream.end - at) as usize);
             let read = self.file.read_exact_at(&mut bytes, at);

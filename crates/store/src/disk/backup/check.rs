@@ -45,7 +45,8 @@ fn reader(
     recovered: Recovered,
     options: DiskOptions,
 ) -> Result<DiskReader, StoreError> {
-    let (files, hold) = (Arc::clone(files), Weak::new());
+    let files = Arc::clone(files);
+    let hold = Weak::new();
     let mut shared = Shared::new(files, hold, options, recovered, Background::Threads)?;
     shared.is_read_only = true;
     Ok(DiskReader {
@@ -74,7 +75,8 @@ pub(super) fn check(
     if !recovered.committed.complete() {
         return Err(BackupError::NotComplete);
     }
-    let (runs, erased) = (&mut recovered.version.runs, recovered.committed.erased());
+    let runs = &mut recovered.version.runs;
+    let erased = recovered.committed.erased();
     let totals = kinds::visible(runs, erased)?;
     let summary = BackupSummary {
         erased: (erased.len(), erased.digest()),
@@ -102,7 +104,8 @@ pub(super) fn check(
 fn count_tenants(runs: &[Arc<Run>], erased: &ErasedTenants) -> Result<u64, StoreError> {
     let precedes_ids = |name: &str| GroupKind::try_of(name) < Some(GroupKind::ReadingIds);
     let pass = || TenantsIter::new(Vec::new(), runs, precedes_ids);
-    let (mut groups, mut second_pass) = (pass()?, pass()?);
+    let mut groups = pass()?;
+    let mut second_pass = pass()?;
     let mut tally = TenantTally::new(std::iter::from_fn(|| second_pass.next().transpose()));
     let mut tenants = 0;
     while let Some((group, _)) = groups.next()? {

@@ -111,7 +111,8 @@ impl BackupDir {
         let Some(manifest) = manifest.filter(|manifest| !manifest.is_former) else {
             return Ok(Vec::new());
         };
-        let (files, mut has) = (&self.sink.files, Vec::new());
+        let files = &self.sink.files;
+        let mut has = Vec::new();
         // These two are sent each time, and a damaged copy would look like a fork.
         read_or_mark(&**files, BackupFile::Epochs(manifest.epochs), || {
             EpochFile::open(&**files, manifest.epochs, |_, _| {})
@@ -350,7 +351,8 @@ impl Sink for FileSink {
         known.check_same_store(index, self.files.dir_path())?;
         // Both only grow in the history of one store.
         let moment = |index: &Index| (index.manifest.commit, index.manifest.next_number);
-        let (before, now) = (moment(known), moment(index));
+        let before = moment(known);
+        let now = moment(index);
         if now.0 < before.0 || now.1 < before.1 {
             return Err(BackupError::Forked {
                 path: self.files.path(index::NAME),
@@ -424,7 +426,8 @@ fn have_same_content(one: &DiskFile, other: &DiskFile) -> Result<bool, StoreErro
     }
     for from in (0..bytes).step_by(COMPARED_BYTES as usize) {
         let length = COMPARED_BYTES.min(bytes - from) as usize;
-        let (mut left, mut right) = (vec![0; length], vec![0; length]);
+        let mut left = vec![0; length];
+        let mut right = vec![0; length];
         one.read_at(&mut left, from)?;
         other.read_at(&mut right, from)?;
         if left != right {

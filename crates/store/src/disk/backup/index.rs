@@ -91,7 +91,8 @@ impl Index {
     /// Reads the spare copy. `None` if it is missing, damaged, or left from an earlier backup,
     /// whose checkpoint is gone.
     pub(super) fn read_spare(files: &dyn Files) -> Option<Self> {
-        let (spare, names) = (Self::read_file(files, SPARE).ok()?, files.names().ok()?);
+        let spare = Self::read_file(files, SPARE).ok()?;
+        let names = files.names().ok()?;
         let is_current = spare.manifest.checkpoint != 0
             && spare.files().all(|file| names.contains(&file.name()));
         is_current.then_some(spare)

@@ -77,7 +77,8 @@ impl RestoredDir {
             return check_all(&index).inspect_err(|_| drop(files.remove(manifest::NAME)));
         }
         let summary = check_all(&index)?;
-        let (segment, base) = (manifest.first_segment, manifest.commit.saturating_add(1));
+        let segment = manifest.first_segment;
+        let base = manifest.commit.saturating_add(1);
         Journal::create(&*files, segment, base, options.journal_ahead_bytes, None)?;
         manifest.write(&*files)?;
         Ok(summary)

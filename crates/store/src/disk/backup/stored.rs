@@ -115,7 +115,8 @@ impl StoredBackup {
         now_ms: u64,
         options: &DiskOptions,
     ) -> Result<Salvaged, StoreError> {
-        let (dir, manifest) = (create_dir(to, now_ms)?, self.index.manifest.clone());
+        let dir = create_dir(to, now_ms)?;
+        let manifest = self.index.manifest.clone();
         salvage_without_journal(&self.files, manifest, &dir.files(), options)
     }
 }

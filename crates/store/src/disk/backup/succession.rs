@@ -62,7 +62,8 @@ impl Backup<'_> {
     fn has_content_of(self, older: Self) -> Result<bool, StoreError> {
         let reader = |backup: Self| reader_of(backup.files, backup.index, DiskOptions::default());
         let compare = || {
-            let (newer, older) = (reader(self)?, reader(older)?);
+            let newer = reader(self)?;
+            let older = reader(older)?;
             contains(newer.snapshot()?, older.snapshot()?)
         };
         match compare() {
@@ -98,7 +99,8 @@ impl Backup<'_> {
             }
         }
         let read = || {
-            let (number, commit) = (manifest.checkpoint, manifest.commit);
+            let number = manifest.checkpoint;
+            let commit = manifest.commit;
             let state = checkpoint::read(&**self.files, number, commit)?;
             let mut position = state.position;
             if manifest.epochs != 0 {
@@ -116,10 +118,8 @@ impl Backup<'_> {
 /// Whether `newer` contains or hides each key of `older`, and no reading of `older` would supersede
 /// a reading of `newer`.
 fn contains(newer: Snapshot, older: Snapshot) -> Result<bool, StoreError> {
-    let (erased, horizon) = (
-        Arc::clone(newer.committed.erased()),
-        newer.committed.horizon(),
-    );
+    let erased = Arc::clone(newer.committed.erased());
+    let horizon = newer.committed.horizon();
     let mut held = keys(newer.items).peekable();
     for key in keys(older.items) {
         let key = key?;
@@ -130,7 +130,8 @@ fn contains(newer: Snapshot, older: Snapshot) -> Result<bool, StoreError> {
         }
     }
     let id_of = |(group, hash): &Key| (TenantName::from(group.tenant()), *hash);
-    let (mut held, mut record) = (keys(newer.readings).peekable(), Record::default());
+    let mut held = keys(newer.readings).peekable();
+    let mut record = Record::default();
     let mut last_id = None;
     for reading in keys(older.readings) {
         let reading = reading?;

@@ -10,7 +10,8 @@ use headcount_model::Decimal;
 
 /// Powers of 10.
 const POWERS: [u64; 16] = {
-    let (mut powers, mut at) = ([1; 16], 1);
+    let mut powers = [1; 16];
+    let mut at = 1;
     while at < powers.len() {
         powers[at] = 10 * powers[at - 1];
         at += 1;
@@ -20,7 +21,8 @@ const POWERS: [u64; 16] = {
 
 #[inline]
 pub(crate) fn put(out: &mut Vec<u8>, amount: Decimal) {
-    let ((whole, mut digits), mut zeros) = (amount.parts(), 0);
+    let (whole, mut digits) = amount.parts();
+    let mut zeros = 0;
     put_signed(out, whole << 1 | i128::from(digits != 0));
     if digits != 0 {
         while digits % 10 == 0 {

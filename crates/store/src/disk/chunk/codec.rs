@@ -106,7 +106,8 @@ pub(crate) struct Encoder {
 impl Encoder {
     /// Appends a chunk to `out`.
     pub(crate) fn encode(&mut self, split: &SplitChunk<'_>, kind: Kind, out: &mut Vec<u8>) {
-        let (chunk, slots) = (split.chunk, &split.chunk.slots);
+        let chunk = split.chunk;
+        let slots = &split.chunk.slots;
         out.push(MARKER);
         put_varint(out, slots.len() as u64);
         put_varint(out, chunk.shapes.len() as u64);
@@ -169,7 +170,8 @@ impl Encoder {
     }
 
     fn put_dimension(&mut self, out: &mut Vec<u8>, column: &Column<'_>) {
-        let (dictionary, codes) = (&column.dictionary.texts[..], &column.codes[..]);
+        let dictionary = &column.dictionary.texts[..];
+        let codes = &column.codes[..];
         self.column.clear();
         if 4 * dictionary.len() >= 3 * codes.len() {
             let texts = codes.iter().map(|code| dictionary[*code as usize]);
@@ -321,7 +323,9 @@ mod tests {
             rows in prop::collection::vec((version(), "[a-p]", any::<bool>()), 1..40),
             (at, byte) in (any::<prop::sample::Index>(), any::<u8>()),
         ) {
-            let (mut chunk, mut buffer, mut bytes) = (Chunk::default(), Vec::new(), Vec::new());
+            let mut chunk = Chunk::default();
+            let mut buffer = Vec::new();
+            let mut bytes = Vec::new();
             for (version, id, has_text) in &rows {
                 let text = if *has_text { id } else { "" };
                 chunk.push(&ChunkRow::new(ItemHash::of_id(id), text, version, &mut buffer));
@@ -332,7 +336,8 @@ mod tests {
             *at.get_mut(&mut bytes) = byte;
             let damaged = ForLookups.decode(&bytes, Kind::Record).map(Arc::new);
             for hash in ('a'..='q').map(|id| ItemHash::of_id(&id.to_string())) {
-                let (mut found, mut expected) = (StoredRecord::default(), Record::default());
+                let mut found = StoredRecord::default();
+                let mut expected = Record::default();
                 chunk.rows().filter(|row| row.hash == hash).for_each(|row| expected.add_row(&row));
                 found.add_chunk(Arc::clone(&intact), None, hash).expect("intact");
                 prop_assert_eq!(found.clone().into_whole(), expected);
@@ -346,10 +351,13 @@ mod tests {
             rows in prop::collection::vec((version(), "|[0-9a-f]{32}|é{1,300}", -1..2_i64), 1..40),
             (at, byte) in (any::<prop::sample::Index>(), any::<u8>()),
         ) {
-            let (mut chunk, mut buffer, mut bytes) = (Chunk::default(), Vec::new(), Vec::new());
+            let mut chunk = Chunk::default();
+            let mut buffer = Vec::new();
+            let mut bytes = Vec::new();
             for (version, id, count) in &rows {
                 let row = ChunkRow::new(ItemHash::of_id(id), id, version, &mut buffer);
-                let (count, is_first) = (if *count < 0 { -1 } else { 1 }, *count == 0);
+                let is_first = *count == 0;
+                let count = if *count < 0 { -1 } else { 1 };
                 chunk.push(&ChunkRow { count, is_first, ..row });
             }
             Encoder::default().encode(&chunk.split(), Kind::Line, &mut bytes);
@@ -358,7 +366,8 @@ mod tests {
             let versions = decoded.rows().map(|row| row.version());
             prop_assert!(versions.eq(rows.into_iter().map(|row| row.0)));
             let lacks_e = vec![(0, [""].into())];
-            let (value, digest) = (Some(Field::Value), Some(Field::Digest));
+            let value = Some(Field::Value);
+            let digest = Some(Field::Digest);
             for (field, filter) in [(value, vec![]), (value, lacks_e), (digest, vec![])] {
                 let names = vec!["e", "f", "d"];
                 let wanted = Wanted { meter: "b", names, filter, field, ..Wanted::default() };

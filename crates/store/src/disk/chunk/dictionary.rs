@@ -37,7 +37,8 @@ impl Dictionary {
 
     /// The number of `text`, which is appended to `texts` if it is new.
     pub(super) fn intern(&mut self, texts: &mut String, text: &str) -> usize {
-        let (hash, start) = (name_hash(text, STORED_SEEDS) as u32, texts.len() as u32);
+        let hash = name_hash(text, STORED_SEEDS) as u32;
+        let start = texts.len() as u32;
         let found = if self.len() <= LISTED_MAX {
             let mut entries = self.entries.iter();
             entries.position(|(other, at)| *other == hash && texts[wide(at)] == *text)

@@ -35,7 +35,8 @@ const HAS_COUNTS: u64 = 2;
 const ROW_BYTES_MIN: usize = 2;
 
 pub(super) fn decode(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<Chunk> {
-    let (cursor, rows_max) = (&mut Cursor::new(bytes), bytes.len() / ROW_BYTES_MIN);
+    let cursor = &mut Cursor::new(bytes);
+    let rows_max = bytes.len() / ROW_BYTES_MIN;
     let count = length(cursor).filter(|rows| (1..=rows_max).contains(rows))?;
     let flags = cursor.varint()?;
     let labels = take_texts(cursor, count * VERSION_BYTES_MAX)?;
@@ -59,8 +60,9 @@ pub(super) fn decode(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<Chunk> 
     } else {
         String::new()
     };
-    let (mut ids, mut chunk, mut buffer) =
-        (ids.split_terminator('\0'), Chunk::default(), Vec::new());
+    let mut ids = ids.split_terminator('\0');
+    let mut chunk = Chunk::default();
+    let mut buffer = Vec::new();
     chunk.slots.reserve_exact(count);
     for (mut row, meters) in rows.into_iter().zip(meters) {
         row.amounts = amounts::split_off(&mut packed, meters)?;

@@ -226,7 +226,8 @@ impl<'c> ChunkRow<'c> {
         is_kept: impl Fn(&str) -> bool,
         buffer: &mut String,
     ) -> Option<Version> {
-        let (labels, rank) = ((self.shape, self.texts), (self.revision, self.time_ms));
+        let labels = (self.shape, self.texts);
+        let rank = (self.revision, self.time_ms);
         Version::from_shape_in(labels, rank, amounts::all(self.amounts), is_kept, buffer)
     }
 }
@@ -382,7 +383,8 @@ impl Chunk {
     #[inline]
     pub(crate) fn push(&mut self, row: &ChunkRow<'_>) {
         let shape = self.index_of(row.shape);
-        let (texts, id) = (self.share_texts(row.texts), self.push_text(row.id));
+        let texts = self.share_texts(row.texts);
+        let id = self.push_text(row.id);
         let start = self.amounts.len() as u32;
         self.amounts.extend_from_slice(row.amounts);
         self.slots.push(Slot {

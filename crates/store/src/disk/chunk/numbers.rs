@@ -34,7 +34,8 @@ pub(super) fn put(out: &mut Vec<u8>, numbers: &[u64]) {
         return differences().for_each(|difference| put_varint(out, difference));
     }
     out.push(width as u8);
-    let (mut pending, mut bits) = (0_u64, 0);
+    let mut pending = 0_u64;
+    let mut bits = 0;
     for difference in differences().take_while(|_| width > 0) {
         (pending, bits) = (pending | difference << bits, bits + width);
         while bits >= 8 {

@@ -57,7 +57,8 @@ pub(crate) fn encode(pointers: &[Pointer], out: &mut Vec<u8>) {
     let mean_gap = (last - first) / pointers.len().max(1) as u64;
     let shift = mean_gap.max(1).ilog2().saturating_sub(SPARE_BITS);
     let times = pointers.iter().map(|pointer| pointer.time_ms);
-    let (unit, mut previous) = (unit_of(times.clone()), first >> shift);
+    let unit = unit_of(times.clone());
+    let mut previous = first >> shift;
     for number in [pointers.len() as u64, shift.into(), unit, previous] {
         put_varint(out, number);
     }
@@ -98,7 +99,8 @@ impl Decoder for ForPointers {
         let cursor = &mut Cursor::new(bytes);
         let count = length(cursor).filter(|count| (1..=POINTERS_MAX).contains(count))?;
         let shift = length(cursor).filter(|shift| *shift < u32::BITS as usize)? as u32;
-        let (unit, mut previous) = (cursor.varint()?, cursor.varint()?);
+        let unit = cursor.varint()?;
+        let mut previous = cursor.varint()?;
         let mut prefixes = numbers::take(cursor, count)?;
         for prefix in &mut prefixes {
             previous = previous.checked_add(*prefix)?;

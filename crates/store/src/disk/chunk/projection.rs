@@ -223,8 +223,10 @@ impl Wanted<'_> {
 
     /// Projects some rows of a chunk in memory.
     pub(crate) fn project_part(&self, chunk: &Chunk, part: Range<usize>, kind: Kind) -> Projection {
-        let (first, part) = (part.start, &chunk.slots[part]);
-        let (slots, indexes) = (part.iter(), self.indexes(chunk.shapes(), kind));
+        let first = part.start;
+        let part = &chunk.slots[part];
+        let slots = part.iter();
+        let indexes = self.indexes(chunk.shapes(), kind);
         let has_meter = slots
             .clone()
             .map(|slot| indexes[slot.shape as usize].is_some());
@@ -326,7 +328,8 @@ fn estimates_of<'s>(
 fn dimension_of(chunk: &Chunk, part: &[Slot], name: &str) -> Dimension {
     let position = |shape| names_of(shape).position(|other| other == name);
     let positions = Short::from_iter(chunk.shapes().map(position));
-    let (mut column, mut texts) = (Column::with_capacity(part.len()), Texts::default());
+    let mut column = Column::with_capacity(part.len());
+    let mut texts = Texts::default();
     for slot in part {
         if let Some(position) = positions[slot.shape as usize] {
             column.push(
@@ -358,7 +361,8 @@ impl Decoder for Wanted<'_> {
             return Some(self.project(&Columns::Versions.decode(bytes, kind)?, kind));
         }
         let cursor = &mut Cursor::new(bytes);
-        let (fixed, mut packed) = (FixedColumns::take(cursor, kind)?, take_bytes(cursor)?);
+        let fixed = FixedColumns::take(cursor, kind)?;
+        let mut packed = take_bytes(cursor)?;
         if self.may_lack_lines(fixed.shapes.iter(), &fixed.revisions, kind) {
             return Some(self.project(&Columns::Versions.decode(bytes, kind)?, kind));
         }

@@ -388,7 +388,8 @@ impl StagedChange {
                 edit(&mut change.after);
             }
             Self::First(tenant, first) => {
-                let ((version, id), mut after) = (first.texts(), Record::default());
+                let (version, id) = first.texts();
+                let mut after = Record::default();
                 after.add(&Version::trusted(version), id);
                 edit(&mut after);
                 let id = (tenant.clone(), first.hash);

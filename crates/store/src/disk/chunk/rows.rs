@@ -37,13 +37,16 @@ impl AllColumns {
     #[inline]
     fn decode(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<(Self, &[u8])> {
         let cursor = &mut Cursor::new(bytes);
-        let (fixed, packed) = (FixedColumns::take(cursor, kind)?, take_bytes(cursor)?);
-        let (schema, rows) = (Schema::of(fixed.shapes.iter()), fixed.shape_of.len());
+        let fixed = FixedColumns::take(cursor, kind)?;
+        let packed = take_bytes(cursor)?;
+        let schema = Schema::of(fixed.shapes.iter());
+        let rows = fixed.shape_of.len();
         let mut dimensions = Vec::with_capacity(schema.names.len());
         for rows in schema.lengths(fixed.shape_of.iter().copied()) {
             dimensions.push(decode_dimension(take_bytes(cursor)?, rows)?);
         }
-        let (mut ids, mut hashes) = (None, Short::from_iter(repeat_n(NO_HASH, rows)));
+        let mut ids = None;
+        let mut hashes = Short::from_iter(repeat_n(NO_HASH, rows));
         if with_ids {
             let ids = ids.insert(Texts::take(cursor, rows, ID_BYTES_MAX)?);
             for (_, hash) in ids.iter().zip(&mut hashes).filter(|(id, _)| id.is_empty()) {
@@ -83,8 +86,10 @@ impl AllColumns {
         mut packed: &'p [u8],
         mut take: impl FnMut(&ChunkRow<'_>) -> Option<()>,
     ) -> Option<&'p [u8]> {
-        let (fixed, mut texts) = (&self.fixed, String::with_capacity(128));
-        let (mut passed, mut next) = (Short::from_iter(repeat_n(0, self.dimensions.len())), 0);
+        let fixed = &self.fixed;
+        let mut texts = String::with_capacity(128);
+        let mut passed = Short::from_iter(repeat_n(0, self.dimensions.len()));
+        let mut next = 0;
         for at in rows {
             let skipped = std::mem::replace(&mut next, at + 1)..at;
             for alike in fixed.shape_of.get(skipped)?.chunk_by(usize::eq) {
@@ -96,7 +101,8 @@ impl AllColumns {
             let shape = fixed.shape_of[at];
             texts.clear();
             for &column in &self.columns_of[shape] {
-                let ((dictionary, codes), passed) = (&self.dimensions[column], &mut passed[column]);
+                let (dictionary, codes) = &self.dimensions[column];
+                let passed = &mut passed[column];
                 push_text(&mut texts, dictionary.get(*codes.get(*passed)?));
                 *passed += 1;
             }

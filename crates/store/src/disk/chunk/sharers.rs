@@ -35,7 +35,8 @@ pub(crate) fn split(bytes: &[u8]) -> Option<(Sharers, &[u8])> {
     let cursor = &mut Cursor::new(bytes);
     let count = length(cursor).filter(|count| (1..=bytes.len()).contains(count))?;
     let names = Texts::take(cursor, count, 4 * TENANT_CHARS_MAX)?;
-    let (mut sharers, mut end) = (Sharers::with_capacity(count), 0_usize);
+    let mut sharers = Sharers::with_capacity(count);
+    let mut end = 0_usize;
     for (name, rows) in names
         .iter()
         .zip(numbers::take_below(cursor, count, usize::MAX)?)

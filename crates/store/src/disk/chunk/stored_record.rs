@@ -148,7 +148,8 @@ impl StoredRecord {
     /// id: its text, its void, its provisional versions, and any one version, which shows that the
     /// id is known.
     fn add_winners<'m>(&mut self, meters: impl Iterator<Item = &'m str>) {
-        let (record, mut candidates) = (&mut self.narrow, Chunk::default());
+        let record = &mut self.narrow;
+        let mut candidates = Chunk::default();
         let mut winners =
             HashMap::<&str, Option<usize>>::from_iter(meters.map(|meter| (meter, None)));
         let mut visit = |row: &ChunkRow<'_>| {
@@ -157,7 +158,8 @@ impl StoredRecord {
                 record.add_row(row);
             }
             record.add_id(row.id);
-            let (own, mut has_won) = (candidates.len(), false);
+            let own = candidates.len();
+            let mut has_won = false;
             let beats = |at: usize| at < own && row.cmp_versions(&candidates.row(at)).is_lt();
             for meter in meters_of(row.shape) {
                 if let Some(winner) = winners.get_mut(meter)

@@ -169,7 +169,8 @@ impl Grouping {
                 [].iter()
             });
         }
-        let (mut known, mut numbers) = (HashMap::new(), Vec::with_capacity(lines.chunk.len()));
+        let mut known = HashMap::new();
+        let mut numbers = Vec::with_capacity(lines.chunk.len());
         for slot in &lines.chunk.slots {
             let own = lines.schema.columns_of[slot.shape as usize].iter();
             let codes = own.fold(0, |codes, at| {
@@ -291,7 +292,8 @@ impl Summary {
 
     /// Adds up the lines by their group numbers first, so that only a group costs a map lookup.
     fn add_numbered(&mut self, lines: &SplitChunk<'_>, numbers: &[usize]) {
-        let (SplitChunk { chunk, schema, .. }, mut groups) = (lines, Vec::new());
+        let SplitChunk { chunk, schema, .. } = lines;
+        let mut groups = Vec::new();
         for ((line, slot), &number) in chunk.rows().zip(&chunk.slots).zip(numbers) {
             if number == groups.len() {
                 groups.push((line, Totals::default()));
@@ -372,7 +374,8 @@ impl Summary {
             has_digests: self.hasher.is_some(),
             is_unmarked: self.grouping.detail == Detail::Meters && !self.has_mark,
         };
-        let (mut digests, mut packed) = (BTreeMap::<_, Digest>::new(), Vec::new());
+        let mut digests = BTreeMap::<_, Digest>::new();
+        let mut packed = Vec::new();
         for ((shape, _), totals) in &self.groups {
             for (meter, totals) in meters_of(shape).zip(&totals.meters) {
                 *digests.entry(meter).or_default() += totals.digest;
@@ -412,7 +415,9 @@ mod tests {
         chunks: u64,
         dimensions: impl Fn(u64) -> Vec<(String, u64)>,
     ) -> (Detail, usize, String) {
-        let (mut summary, mut out, mut buffer) = (Summary::default(), Chunk::default(), Vec::new());
+        let mut summary = Summary::default();
+        let mut out = Chunk::default();
+        let mut buffer = Vec::new();
         for first in (0..chunks).map(|chunk| 256 * chunk) {
             let mut lines = Chunk::default();
             for line in first..first + 256 {

@@ -78,7 +78,8 @@ impl Texts {
             }
             joined
         };
-        let (mut ends, mut passed) = (lengths, 0);
+        let mut ends = lengths;
+        let mut passed = 0;
         for end in &mut ends {
             passed += prefix.len() + *end;
             *end = passed;

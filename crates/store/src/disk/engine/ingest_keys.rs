@@ -195,7 +195,8 @@ fn write(
     shared: &Shared,
     push: impl FnOnce(&mut RunWriter) -> Result<(), StoreError>,
 ) -> Result<Run, StoreError> {
-    let (files, number) = (Arc::clone(&shared.files), shared.take_number()?);
+    let files = Arc::clone(&shared.files);
+    let number = shared.take_number()?;
     shared.or_discard(&run::name(number), || {
         let mut writer = RunWriter::create(files, number, RunFilter::new(0))?;
         push(&mut writer)?;

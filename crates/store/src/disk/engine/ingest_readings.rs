@@ -42,12 +42,14 @@ impl IngestReadings {
     }
 
     fn look_up(&mut self, shared: &Shared) -> Result<(), StoreError> {
-        let (arrived, version) = (std::mem::take(&mut self.arrived), shared.version());
+        let arrived = std::mem::take(&mut self.arrived);
+        let version = shared.version();
         let facts = Facts::new(arrived.iter().map(|(group, hash)| (group, *hash)));
         let mut lookup = RecordLookup::new(&version.runs);
         let horizon = shared.committed.read().horizon();
         for facts in facts.by_id() {
-            let (tenant, hash) = (facts.tenant, facts.hash);
+            let tenant = facts.tenant;
+            let hash = facts.hash;
             let stored = version.with_memtables(|all| lookup.find(all, tenant, hash))?;
             // Keeping a redundant void costs less than building a wide record to find out.
             let stored = if stored.is_wide() && facts.all.iter().any(Fact::is_void) {
@@ -71,8 +73,10 @@ impl IngestReadings {
         committed: &CommittedState,
     ) -> Result<Spill, StoreError> {
         self.look_up(shared)?;
-        let (erased, horizon) = (committed.erased(), committed.horizon());
-        let (version, mut changes) = (shared.version(), Spill::default());
+        let erased = committed.erased();
+        let horizon = committed.horizon();
+        let version = shared.version();
+        let mut changes = Spill::default();
         let mut lookup = RecordLookup::new(&version.runs);
         for records in self.kept.into_records() {
             for arrived in records?

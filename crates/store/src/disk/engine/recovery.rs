@@ -116,7 +116,8 @@ pub fn is_converted_at_start(dir: &Path) -> bool {
 /// # Errors
 /// There is not enough space. Any other error is reported when its store is opened.
 pub fn check_space_to_convert(dirs: &[PathBuf], options: &DiskOptions) -> Result<(), StoreError> {
-    let (mut needed, mut disk) = (SpaceToConvert::default(), None);
+    let mut needed = SpaceToConvert::default();
+    let mut disk = None;
     for (files, _) in dirs.iter().filter_map(|dir| to_convert(dir)) {
         let store = read(&files, options, 0);
         if store.and_then(|(store, _)| needed.add(&store)).is_ok() {
@@ -260,7 +261,8 @@ fn read_committed_state(
     let mut committed = if manifest.checkpoint == 0 {
         CommittedState::default()
     } else {
-        let (number, commit) = (manifest.checkpoint, manifest.commit);
+        let number = manifest.checkpoint;
+        let commit = manifest.commit;
         checkpoint::read(files, number, commit)?
     };
     committed.has_provisional = manifest.has_provisional;
@@ -437,7 +439,8 @@ impl<'r> Replay<'r> {
     }
 
     fn apply_facts(&mut self, facts: &Facts<'_>) -> Result<(), StoreError> {
-        let (horizon, with_lines) = (self.deferred.horizon, self.deferred.with_lines);
+        let horizon = self.deferred.horizon;
+        let with_lines = self.deferred.with_lines;
         // Older records are needed only to derive lines.
         let mut lookup = RecordLookup::new(if with_lines { self.runs } else { &[] });
         for facts in facts.by_id() {

@@ -47,7 +47,9 @@ impl Unflushed {
         let sample = size_of_val(committed.distinct_tenants().hashes()) as u64;
         let checkpoint = shared.checkpoint_bytes.load(Ordering::Relaxed);
         let mut other_bytes = checkpoint + sample + FLUSH_BYTES;
-        let (mut keys, mut ledger, mut meters) = (0, Ledger::default(), Vec::new());
+        let mut keys = 0;
+        let mut ledger = Ledger::default();
+        let mut meters = Vec::new();
         for memtable in version.memtables() {
             let memtable = memtable.read();
             let tenants = &memtable.tenants;

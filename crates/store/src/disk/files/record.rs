@@ -184,7 +184,8 @@ impl Commit {
         let count = cursor.count(KEY_BYTES)?;
         let (keys, _) = cursor.take(count * KEY_BYTES)?.as_chunks::<KEY_BYTES>();
         let keys = keys.iter().copied().map(Key).collect();
-        let (mut older, mut readings) = (Vec::new(), Vec::new());
+        let mut older = Vec::new();
+        let mut readings = Vec::new();
         if cursor.remaining() > 0 {
             for _ in 0..cursor.count(size_of::<Earliest>())? {
                 older.push(Earliest(cursor.u32()?));

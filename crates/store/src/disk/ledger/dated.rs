@@ -126,7 +126,8 @@ fn prove(
     memtables: &[&Memtable],
     runs: &[Arc<Run>],
 ) -> Result<Earliest, StoreError> {
-    let (mut dated, mut latest) = (0_u64, Earliest::VOID);
+    let mut dated = 0_u64;
+    let mut latest = Earliest::VOID;
     let mut add = |quarter, ids| {
         dated = dated.wrapping_add_signed(ids);
         latest = latest.max(Earliest::at(quarter));

@@ -41,7 +41,9 @@ struct OfKind {
 
 impl OfKind {
     fn new(kind: GroupKind, sources: Vec<Source>) -> Result<Self, StoreError> {
-        let (merged, group, hashes) = (MergeIter::union(sources)?, None, Vec::new());
+        let merged = MergeIter::union(sources)?;
+        let group = None;
+        let hashes = Vec::new();
         let mut keys = Self {
             kind,
             merged,
@@ -89,7 +91,8 @@ impl Facts<'_> {
                     keys.advance()?;
                 }
             }
-            let (mut last, mut least) = (None, Vec::new());
+            let mut last = None;
+            let mut least = Vec::new();
             sorter.drain(|records| {
                 least.clear();
                 least.extend(
@@ -110,7 +113,8 @@ impl Facts<'_> {
         sorter: &mut Sorter,
         output: &mut RunWriter,
     ) -> Result<(), StoreError> {
-        let (mut present, mut totals) = (TenantName::least(), BTreeMap::new());
+        let mut present = TenantName::least();
+        let mut totals = BTreeMap::new();
         let end_tenant = |tenant: &TenantName, totals: BTreeMap<_, _>, output: &mut RunWriter| {
             let mut rows = totals.into_iter().map(|(at, ids)| Row::Total(at, ids));
             rows.try_for_each(|row| output.push_row(tenant.as_str().as_bytes(), row))

@@ -40,7 +40,8 @@ pub(crate) fn find(runs: &[Arc<Run>], ids: &mut [LedgerLookup<'_>]) -> Result<()
     // In this order, a block is read once.
     open.sort_unstable_by_key(|(_, id)| (id.tenant, id.hash));
     // Per run: the indexes in `open` of the ids that the run's filter rules out.
-    let (mut unlikely, mut key) = (Vec::new(), Vec::new());
+    let mut unlikely = Vec::new();
+    let mut key = Vec::new();
     let mut search =
         |run: &Run, open: &mut [(Fingerprint, &mut LedgerLookup<'_>)], indexes: &[usize]| {
             let mut reader = RowReader::new(run, 1);

@@ -47,7 +47,8 @@ impl NewIds {
         let UsageOf {
             tenants, period, ..
         } = &self.asked;
-        let (mut reader, mut key) = (RowReader::new(run, 1), Vec::new());
+        let mut reader = RowReader::new(run, 1);
+        let mut key = Vec::new();
         for (tenant, sums) in tenants.iter().zip(self.sums.chunks_mut(period.buckets())) {
             let tenant = tenant.as_str().as_bytes();
             Row::Total(self.range.start, 0).put_key(tenant, &mut key);

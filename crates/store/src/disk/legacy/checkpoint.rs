@@ -26,7 +26,8 @@ const FORMAT: Format = Format {
 pub(crate) fn read(files: &dyn Files, manifest: &Manifest) -> Result<LegacyState, StoreError> {
     let mut frames = open(files, manifest)?;
     let head = read_head(&mut frames, manifest.commit)?;
-    let (mut tenants, mut items) = (0, 0_u64);
+    let mut tenants = 0;
+    let mut items = 0_u64;
     let mut position = Position::default();
     while frames.load()? {
         let mut cursor = Cursor::new(&frames.frame);
@@ -94,7 +95,8 @@ impl<'a> Names<'a> {
 
     /// The name of a tenant, or `None` if no tenant has the number or its frame has passed.
     pub(crate) fn get(&mut self, number: TenantNumber) -> Result<Option<&GroupName>, StoreError> {
-        let (number, tenants) = (number.0 as usize, self.store.checkpoint_tenants as usize);
+        let number = number.0 as usize;
+        let tenants = self.store.checkpoint_tenants as usize;
         let Some(frames) = self.frames.as_mut().filter(|_| number < tenants) else {
             let place = number.checked_sub(tenants);
             return Ok(place.and_then(|place| self.store.journal_tenants.get(place)));

@@ -60,7 +60,8 @@ impl Size {
 
     #[inline]
     fn push(&mut self, chunk: &mut Arc<Chunk>, row: &ChunkRow<'_>, kind: Kind) {
-        let (memory, content) = (charge(chunk, kind), chunk.content_bytes());
+        let memory = charge(chunk, kind);
+        let content = chunk.content_bytes();
         let chunk = Arc::make_mut(chunk);
         chunk.push(row);
         if chunk.len() == CHUNK_ROWS {
@@ -138,7 +139,8 @@ impl TenantChunks {
         self.lines.swap(at, open);
         let LineChunk { lines, summary, .. } = &mut self.lines[at];
         Arc::make_mut(lines).sort(Kind::Line);
-        let (mut sums, mut rows) = (Summary::default(), Chunk::default());
+        let mut sums = Summary::default();
+        let mut rows = Chunk::default();
         sums.add(&lines.split());
         sums.write_to(&mut rows);
         rows.shrink_to_fit();
@@ -149,7 +151,8 @@ impl TenantChunks {
 
     #[inline]
     fn count_shape(&mut self, row: &ChunkRow<'_>) {
-        let (shape, shapes) = (row.shape, Arc::make_mut(&mut self.shapes));
+        let shape = row.shape;
+        let shapes = Arc::make_mut(&mut self.shapes);
         if let Some(count) = shapes.get_mut(shape) {
             *count += row.count;
             return;

@@ -118,7 +118,8 @@ impl FewReadings {
             .filter(|reading| reading.has_line == is_first)
             .peekable();
         readings.peek()?;
-        let (bytes, mut buffer) = (self.text_bytes(), Vec::with_capacity(64));
+        let bytes = self.text_bytes();
+        let mut buffer = Vec::with_capacity(64);
         let mut chunk = Chunk::with_capacity(self.0.len(), bytes, bytes / 4);
         for reading in readings {
             chunk.push(&reading.row(&mut buffer));

@@ -177,10 +177,8 @@ impl IndexedChunks {
     /// Removes superseded versions from the index. Otherwise each correction of an id would read
     /// all earlier versions.
     fn forget_superseded(&mut self, change: &Change) {
-        let (rows, digest) = (
-            self.indexed_rows(change.hash),
-            digest(&self.hasher, change.hash),
-        );
+        let rows = self.indexed_rows(change.hash);
+        let digest = digest(&self.hasher, change.hash);
         let superseded = rows.filter(|(_, row)| change.supersedes(row));
         for number in superseded.map(|(number, _)| number).collect::<Vec<_>>() {
             if let Ok(entry) = self.index.find_entry(digest, |indexed| *indexed == number) {

@@ -39,7 +39,8 @@ impl Ledger {
         for (tenant, fact, keys) in facts(keys, |number| groups.get(number.0 as usize)) {
             // Add the tenant lazily: a group whose ids were all seen earlier, as is usual for
             // active users, stores nothing.
-            let (mut number, mut added) = (self.number(tenant.as_str()), 0);
+            let mut number = self.number(tenant.as_str());
+            let mut added = 0;
             for key in keys {
                 let known = older.next().unwrap_or(Earliest::NONE);
                 if known <= fact {
@@ -141,7 +142,8 @@ impl Ledger {
         // A tenant has totals only if it has ids.
         let ids = sort_keys(&self.names, &Vec::from_iter(self.ids.keys().copied()));
         for (name, hashes) in ids.groups().filter(|(name, _)| !erased.hides(name)) {
-            let (tenant, number) = (name.as_str().as_bytes(), self.numbers[name]);
+            let tenant = name.as_str().as_bytes();
+            let number = self.numbers[name];
             for hash in hashes {
                 run.push_row(tenant, Row::Id(*hash, self.ids[&Key::new(number, hash)]))?;
             }

@@ -61,7 +61,8 @@ impl Memtable {
     /// indexes if this one is busy. Otherwise the first commit would take the page faults while it
     /// locks readers out: 2 ms per MB on a virtual machine.
     pub(crate) fn successor(&self, options: &DiskOptions) -> Self {
-        let (keys, tenants) = (options.memtable_keys_max(), &self.tenants);
+        let keys = options.memtable_keys_max();
+        let tenants = &self.tenants;
         let mut next = Self::with_capacity(keys, tenants.len());
         if self.is_busy(options) {
             next.keys.index.populate();
@@ -230,7 +231,8 @@ impl KeySet {
     /// Removes all keys, in a time that is linear in their number. Keeps memory for about
     /// `capacity_kept` keys at most.
     pub(crate) fn clear(&mut self, capacity_kept: usize) {
-        let (keys, capacity) = (self.keys.len(), self.index.capacity());
+        let keys = self.keys.len();
+        let capacity = self.index.capacity();
         if keys > capacity_kept || capacity > SPARSE * (keys + SPARSE) {
             *self = Self::with_capacity(keys.min(capacity_kept));
         } else {

@@ -50,7 +50,9 @@ fn ascending(tenants: &[GroupName]) -> impl Iterator<Item = usize> {
 
 /// Sorts the hashes of each tenant, and removes repeated ones.
 fn sort_groups(mut keys: DecodedKeys) -> DecodedKeys {
-    let (hashes, mut first, mut kept) = (&mut keys.hashes, 0, 0);
+    let hashes = &mut keys.hashes;
+    let mut first = 0;
+    let mut kept = 0;
     for (_, end) in &mut keys.ends {
         hashes[first..*end].sort_unstable_by_key(|hash| number(*hash));
         for at in first..*end {

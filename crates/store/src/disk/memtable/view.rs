@@ -153,10 +153,8 @@ mod tests {
             .read()
             .tenants
             .list(|name| range.begins_after(name), range.limit);
-        let (view, keys) = (
-            MemtableView::of(&memtable),
-            memtable.read().keys.as_slice().to_vec(),
-        );
+        let view = MemtableView::of(&memtable);
+        let keys = memtable.read().keys.as_slice().to_vec();
         add(SLICE + 200, "later");
         assert_eq!(
             view.list(|name| range.begins_after(name), range.limit),

@@ -46,11 +46,13 @@ pub(super) fn add_rows(
     rows: &[Row],
     groups: &mut Groups,
 ) {
-    let (aggregate, (codes, bound)) = (groups.aggregate, query.group_codes(projection, rows));
+    let aggregate = groups.aggregate;
+    let (codes, bound) = query.group_codes(projection, rows);
     if bound > rows.len() {
         // The codes hardly repeat.
         for &Row { at, bucket } in rows {
-            let (count, cell) = (projection.counts[at], cell_of(aggregate, projection, at));
+            let count = projection.counts[at];
+            let cell = cell_of(aggregate, projection, at);
             groups.add(
                 query.group_of(projection, at),
                 &Addend {
@@ -66,7 +68,8 @@ pub(super) fn add_rows(
     let mut subtotals = vec![None::<(usize, Addend)>; bound];
     let mut flush = |(at, addend)| groups.add(query.group_of(projection, at), &addend);
     for (&Row { at, bucket }, code) in rows.iter().zip(codes) {
-        let (count, cell) = (projection.counts[at], cell_of(aggregate, projection, at));
+        let count = projection.counts[at];
+        let cell = cell_of(aggregate, projection, at);
         match &mut subtotals[code] {
             Some((_, subtotal)) if subtotal.bucket == bucket => {
                 subtotal.count = subtotal.count.wrapping_add(count);
@@ -154,8 +157,10 @@ pub(super) fn fill_slice(
     slice: &mut Slice,
     bytes_max: &(dyn Fn(usize) -> Result<usize, Stop> + Sync),
 ) -> Result<Vec<Cell>, Stop> {
-    let (query, aggregate) = (scanner.query, scanner.query.asked.aggregate);
-    let (mut buckets, mut key) = (vec![None; query.asked.period.buckets()], String::new());
+    let query = scanner.query;
+    let aggregate = scanner.query.asked.aggregate;
+    let mut buckets = vec![None; query.asked.period.buckets()];
+    let mut key = String::new();
     scan(scanner, tenant, &mut |from, rows| {
         for Row { at, bucket } in rows {
             let cell = cell_of(aggregate, from, at);
@@ -180,7 +185,9 @@ pub(super) fn read(
     mut after: Option<GroupKey>,
     groups_max: usize,
 ) -> Result<TenantCells, Stop> {
-    let (query, mut found, mut held_max) = (scanner.query, GroupCells::default(), groups_max);
+    let query = scanner.query;
+    let mut found = GroupCells::default();
+    let mut held_max = groups_max;
     let mut scans = 0;
     loop {
         let mut groups = Groups::new(query.asked, after.as_ref(), held_max);
@@ -223,13 +230,15 @@ mod tests {
     fn rows_of_other_pages_reach_the_buckets_without_being_grouped() {
         let mut lines = Chunk::default();
         for number in 0..100 {
-            let (d, e) = ((number / 10).to_string(), (number % 10).to_string());
+            let d = (number / 10).to_string();
+            let e = (number % 10).to_string();
             let values = &mut [("a", Decimal::from(1_i64))];
             let version = Version::new((0, 1), values, &mut [("d", d), ("e", e)]).expect("valid");
             lines.push(&ChunkRow::new(NO_HASH, "", &version, &mut Vec::new()));
         }
         let asked = MeterPageQuery::sums("a", &["d", "e"].map(String::from), &BTreeMap::new());
-        let (query, after) = (Query::new(&asked), vec!["4".to_owned(), "7".to_owned()]);
+        let query = Query::new(&asked);
+        let after = vec!["4".to_owned(), "7".to_owned()];
         let lines = query.wanted.project(&lines, Kind::Line);
         let mut groups = Groups::new(&asked, Some(&after), 4);
         // The first visit evicts groups, which gives the second one an upper bound too.

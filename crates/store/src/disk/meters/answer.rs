@@ -251,8 +251,10 @@ impl Begun {
         runs: &[Arc<Run>],
         work: &Work<'_>,
     ) -> Option<MeterAnswer> {
-        let (asked, snapshot) = (self.question.page()?, self.page_snapshots.get(tenant)?);
-        let (period, mut found) = (Request::of_page(asked)?.period, self.blank());
+        let asked = self.question.page()?;
+        let snapshot = self.page_snapshots.get(tenant)?;
+        let period = Request::of_page(asked)?.period;
+        let mut found = self.blank();
         let edges = edges(snapshot, std::iter::once(period.clone()));
         let is_quick = (asked.by.is_empty() || !asked.filter.is_empty())
             && asked.after.is_none()
@@ -364,10 +366,8 @@ impl Begun {
         work: &Work<'_>,
         commit: Option<CommitView<'_>>,
     ) -> Result<MeterPage, Stop> {
-        let (memory, last) = (
-            self.shape_rows(Some(&asked.meter)),
-            self.complete_to.as_ref(),
-        );
+        let memory = self.shape_rows(Some(&asked.meter));
+        let last = self.complete_to.as_ref();
         let shapes = RowMerge::sparse(runs, &memory);
         let tenants = TenantList::new(asked, shapes, &self.erased, last, work);
         let later = commit.zip(self.paging.as_deref());
@@ -396,7 +396,8 @@ impl Begun {
         runs: &[Arc<Run>],
         to: &mut MeterAnswer,
     ) -> Result<(), StoreError> {
-        let (mut lookup, mut bytes) = (RecordLookup::new(runs), 0);
+        let mut lookup = RecordLookup::new(runs);
+        let mut bytes = 0;
         let may_exist = |hash: &&ItemHash| !runs.is_empty() || self.records.contains_key(hash);
         for &hash in ids.iter().filter(may_exist) {
             let stored = self.record(&mut lookup, tenant, hash)?;
@@ -447,7 +448,8 @@ impl Begun {
         to: &mut MeterAnswer,
     ) -> Result<(), Stop> {
         let memory = self.shape_rows(None);
-        let (mut shapes, mut count) = (RowMerge::sparse(runs, &memory), 0);
+        let mut shapes = RowMerge::sparse(runs, &memory);
+        let mut count = 0;
         for span in spans {
             shapes.seek(&[&[Section::Shapes as u8], span.start().as_bytes()].concat())?;
             while let Some(tenant) =

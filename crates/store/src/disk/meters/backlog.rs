@@ -94,7 +94,8 @@ impl<'b> Backlog<'b, '_> {
     }
 
     fn read<'p>(&self, pieces: impl Iterator<Item = &'p Piece<'p>>) -> Result<(), Stop> {
-        let (wanted, mut reader) = (&self.query.wanted, None::<ChunkReader<'_, _>>);
+        let wanted = &self.query.wanted;
+        let mut reader = None::<ChunkReader<'_, _>>;
         let mut decoded = Vec::new();
         for piece in pieces {
             match piece {

@@ -71,7 +71,8 @@ impl OpenChunk {
     ) -> StoredChunk {
         let last = self.last_key().filter(|_| !is_last);
         let after = std::mem::replace(&mut self.after, last);
-        let (bounds, split) = (Bounds { after, last }, self.chunk.split());
+        let bounds = Bounds { after, last };
+        let split = self.chunk.split();
         if let Some(range) = range {
             range.add(&split);
         }
@@ -188,7 +189,8 @@ impl<'w> ChunkWriter<'w> {
     }
 
     fn write_shared(&mut self) -> Result<(), StoreError> {
-        let (kind, encoder) = (self.rows.kind, &mut self.encoder);
+        let kind = self.rows.kind;
+        let encoder = &mut self.encoder;
         let stored = StoredChunk::shared(&self.sharers, kind, &self.shared.split(), encoder);
         self.shared.clear();
         self.sharers.clear();
@@ -215,7 +217,8 @@ impl<'w> ChunkWriter<'w> {
     fn write_rows(&mut self, tenant: &TenantName, is_last: bool) -> Result<(), StoreError> {
         self.write_shared()?;
         self.note_rows(tenant);
-        let (chunk, mut range) = (&self.rows.chunk, None);
+        let chunk = &self.rows.chunk;
+        let mut range = None;
         if let Some(pointers) = &mut self.pointers {
             pointers.add(chunk)?;
             let is_only = is_last && self.rows.after.is_none();

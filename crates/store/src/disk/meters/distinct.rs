@@ -129,17 +129,22 @@ pub(super) fn collect(
     cells: &mut TenantCells,
     members_max: usize,
 ) -> Result<Fit, Stop> {
-    let (query, work, mut fit) = (scanner.query, scanner.work, Fit::All);
+    let query = scanner.query;
+    let work = scanner.work;
+    let mut fit = Fit::All;
     let Some(counted) = query.counted else {
         return Ok(fit);
     };
-    let (counts, buckets) = (query.asked.allows_counts(), query.asked.period.buckets());
+    let counts = query.asked.allows_counts();
+    let buckets = query.asked.period.buckets();
     let held_max = if counts {
         DISTINCT_PAIRS_MAX
     } else {
         members_max
     };
-    let (mut batch, mut members, mut is_first_batch) = (Batch::default(), Vec::new(), counts);
+    let mut batch = Batch::default();
+    let mut members = Vec::new();
+    let mut is_first_batch = counts;
     let scanned = scanner.scan_live(tenant, Access::Lines, &mut |lines, rows| {
         let grouped = rows.iter().zip(groups_of(query, lines, &rows, cells));
         let placed = grouped.map(|(row, group)| (row.at, Place::new(row.bucket, group)));

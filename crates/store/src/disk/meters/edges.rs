@@ -61,7 +61,9 @@ impl CommitView<'_> {
             }
             parts => parts?,
         };
-        let (subject, mut covered, mut seed) = (&*snapshot.subject, snapshot.covered.clone(), None);
+        let subject = &*snapshot.subject;
+        let mut covered = snapshot.covered.clone();
+        let mut seed = None;
         if snapshot.table.is_none() {
             // The largest part becomes the table, and so is not copied.
             parts.sort_by_key(|(_, rows)| rows.len());
@@ -102,7 +104,8 @@ impl CommitView<'_> {
         snapshot: &TableSnapshot,
         periods: impl Iterator<Item = Range<u64>> + Clone,
     ) -> Result<Vec<(Range<u64>, Table)>, Stop> {
-        let (edges, of) = (edges(snapshot, periods.clone()), &snapshot.subject);
+        let edges = edges(snapshot, periods.clone());
+        let of = &snapshot.subject;
         if edges.iter().all(Range::is_empty) {
             return Ok(Vec::new());
         }
@@ -120,7 +123,8 @@ impl CommitView<'_> {
         };
         let query = Query::between(&sums, cuts);
         let mut scanner = Scanner::new(&query, self.runs, self.memory, self.work);
-        let (mut key, mut reserved) = (String::new(), None);
+        let mut key = String::new();
+        let mut reserved = None;
         for times in edges.iter().filter(|times| !times.is_empty()) {
             scanner.scan_shared(tenant, times, &|_, _| Access::Summary, &mut |from, rows| {
                 let (codes, bound) = query.group_codes(from, &rows);

@@ -112,7 +112,8 @@ impl<'g> Facts<'g> {
         let tenant = |fact: &Fact<'g>| fact.group.tenant().as_str();
         // A batch is sorted already, which takes one pass to find out.
         all.sort_by_key(tenant);
-        let (mut tenants, mut end) = (Vec::new(), 0);
+        let mut tenants = Vec::new();
+        let mut end = 0;
         for facts in all.chunk_by_mut(|one, next| tenant(one) == tenant(next)) {
             facts.sort_by_key(|fact| number(fact.hash));
             tenants.push((facts[0].group.tenant().into(), end..end + facts.len()));

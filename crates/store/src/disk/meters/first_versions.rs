@@ -129,8 +129,11 @@ impl<'r> FirstVersions<'r> {
         search: &Search<'_>,
         take: Take<'_>,
     ) -> Result<bool, StoreError> {
-        let (&least, &greatest) = (search.hashes.start(), search.hashes.end());
-        let (mut next, mut hash, mut found) = (0, least, Vec::new());
+        let &least = search.hashes.start();
+        let &greatest = search.hashes.end();
+        let mut next = 0;
+        let mut hash = least;
+        let mut found = Vec::new();
         while let Some(&time_ms) = self.times_ms.get(next) {
             let (lines, bounds) = self.chunk(run, search.tenant, SortKey { time_ms, hash })?;
             found.clear();
@@ -184,7 +187,8 @@ impl<'r> FirstVersions<'r> {
         found: &[(usize, ItemHash)],
         take: Take<'_>,
     ) -> Result<bool, StoreError> {
-        let (mut hashes, mut goes_on) = (found.iter(), true);
+        let mut hashes = found.iter();
+        let mut goes_on = true;
         let read = lines.each_row(found.iter().map(|(at, _)| *at), |row| {
             if let Some(&(_, hash)) = hashes.next().filter(|_| row.is_first && goes_on) {
                 goes_on = take(&ChunkRow { hash, ..*row });

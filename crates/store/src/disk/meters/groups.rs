@@ -138,10 +138,8 @@ impl Groups {
         if is_evicted || self.after.as_deref() >= Some(key) {
             return;
         }
-        let (held, blank) = (
-            &mut self.held,
-            std::iter::repeat_n(None, self.buckets.len()),
-        );
+        let held = &mut self.held;
+        let blank = std::iter::repeat_n(None, self.buckets.len());
         let at = held.find(key).unwrap_or_else(|| held.push(key, 0, blank));
         held.counts[at] = held.counts[at].wrapping_add(addend.count);
         addend.add_to(held.groups.cells_mut(at), self.aggregate);

@@ -116,7 +116,8 @@ impl Scanner<'_> {
         tenant: &TenantName,
         window: &mut Range<u64>,
     ) -> Result<Negatives, Stop> {
-        let (Negatives(mut found), end) = (Negatives::default(), Cell::new(window.end));
+        let Negatives(mut found) = Negatives::default();
+        let end = Cell::new(window.end);
         let access = |range: SummaryRange, _: &[Decimal]| {
             if range.is_positive || range.first_ms >= end.get() {
                 Access::Skip

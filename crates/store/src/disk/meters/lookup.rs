@@ -59,10 +59,8 @@ impl<'r> RecordLookup<'r> {
         tenant: &TenantName,
         hash: ItemHash,
     ) -> Result<StoredRecord, StoreError> {
-        let (ids, mut record) = (
-            GroupName::of_reading_ids(tenant.tenant()),
-            StoredRecord::default(),
-        );
+        let ids = GroupName::of_reading_ids(tenant.tenant());
+        let mut record = StoredRecord::default();
         for memtable in memtables {
             memtable.meters.add_record(tenant, hash, &mut record);
             if memtable.contains(&ids, &hash) {

@@ -184,7 +184,8 @@ impl<'r> ChunkMerge<'r> {
     }
 
     fn add_cursor(&mut self, (chunk, rows): Found<Chunk>, reader: Option<usize>, key: SortKey) {
-        let (rows, kind) = (rows.unwrap_or(0..chunk.len()), self.kind);
+        let rows = rows.unwrap_or(0..chunk.len());
+        let kind = self.kind;
         let at = match self.order {
             Order::Asc => chunk.partition_point_in(rows.clone(), kind, |row| row < key),
             Order::Desc => {

@@ -141,7 +141,8 @@ struct Readers<'r> {
 
 impl<'r> Readers<'r> {
     fn new(from: &'r Sources<'r>) -> Self {
-        let (scanner, small) = (None, None);
+        let scanner = None;
+        let small = None;
         Self {
             from,
             scanner,
@@ -160,14 +161,18 @@ impl<'r> Readers<'r> {
     }
 
     fn read(&mut self, claim: &Claim) -> Result<(TenantCells, Fit), Stop> {
-        let (from, Listed { tenant, is_small }) = (self.from, &claim.listed);
-        let (asked, cached) = (from.query.asked, from.cached.as_ref());
+        let from = self.from;
+        let Listed { tenant, is_small } = &claim.listed;
+        let asked = from.query.asked;
+        let cached = from.cached.as_ref();
         let after = asked.after.as_ref().filter(|end| end.tenant == *tenant);
-        let (after, mut found) = (after.and_then(|end| end.group.as_ref()), None);
+        let after = after.and_then(|end| end.group.as_ref());
+        let mut found = None;
         if let Some(cached) = cached
             && let Some(snapshot) = cached.snapshots.get(tenant)
         {
-            let (commit, period) = (cached.commit, |_| cached.request.period.clone());
+            let commit = cached.commit;
+            let period = |_| cached.request.period.clone();
             commit.read((tenant, snapshot), period, |_, view| {
                 let room = (claim.groups_max, claim.members_max);
                 found = Some(view.page(asked, after, room, commit.work)?);
@@ -198,7 +203,9 @@ impl<'r> Readers<'r> {
         claim: &Claim,
         after: Option<&GroupKey>,
     ) -> Result<(TenantCells, Fit), Stop> {
-        let (from, tenant, groups_max) = (self.from, &claim.listed.tenant, claim.groups_max);
+        let from = self.from;
+        let tenant = &claim.listed.tenant;
+        let groups_max = claim.groups_max;
         let new = || Scanner::new(from.query, from.runs, from.memory, from.work);
         let scanner = self.scanner.get_or_insert_with(new);
         scanner.expects_few = claim.listed.is_small;
@@ -227,7 +234,8 @@ pub(super) fn read(
         members: 0,
         has_stopped: false,
     });
-    let (asked, mut own) = (from.query.asked, Readers::new(from));
+    let asked = from.query.asked;
+    let mut own = Readers::new(from);
     loop {
         let wants_threads = threads > 0 && progress.lock().is_worth_threads(asked)?;
         if wants_threads && let Some(_parallel) = PARALLEL.try_lock() {

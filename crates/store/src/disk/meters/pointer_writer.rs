@@ -53,7 +53,8 @@ impl PointerWriter {
         tenant: &TenantName,
         output: &mut RunWriter,
     ) -> Result<(), StoreError> {
-        let (mut open, mut after) = (Vec::<Pointer>::new(), None);
+        let mut open = Vec::<Pointer>::new();
+        let mut after = None;
         let mut seal = |open: &[Pointer], last: Option<SortKey>| {
             let after = std::mem::replace(&mut after, last);
             let encode = |out: &mut Vec<u8>| pointers::encode(open, out);
@@ -62,7 +63,8 @@ impl PointerWriter {
         };
         self.0.drain(|sorted| {
             for packed in sorted.iter().map(|record| record.hash()) {
-                let (prefix, time_ms) = (prefix_of(packed), number(packed) as u64);
+                let prefix = prefix_of(packed);
+                let time_ms = number(packed) as u64;
                 if let Some(last) = open.last().filter(|_| open.len() >= POINTERS_MAX)
                     && last.prefix != prefix
                 {

@@ -77,7 +77,8 @@ impl<'q> Query<'q> {
         let passed = self
             .boundaries_ms
             .partition_point(|boundary| *boundary <= time_ms);
-        let (bucket, end) = (passed.checked_sub(1)?, self.boundaries_ms.get(passed)?);
+        let bucket = passed.checked_sub(1)?;
+        let end = self.boundaries_ms.get(passed)?;
         Some((bucket, self.boundaries_ms[bucket]..*end))
     }
 
@@ -122,7 +123,9 @@ impl<'q> Query<'q> {
 
     /// The matching lines within `times`, a subrange of the period. The lines may be unsorted.
     pub(super) fn rows_within(&self, lines: &Projection, times: &Range<u64>) -> Vec<Row> {
-        let (mut rows, mut bucket, mut bucket_times) = (Vec::with_capacity(lines.len()), 0, 0..0);
+        let mut rows = Vec::with_capacity(lines.len());
+        let mut bucket = 0;
+        let mut bucket_times = 0..0;
         for (at, time_ms) in lines.times_ms.iter().enumerate() {
             if lines.matches[at] && times.contains(time_ms) {
                 if !bucket_times.contains(time_ms) {

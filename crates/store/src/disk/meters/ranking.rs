@@ -32,7 +32,8 @@ fn winners(
     top: usize,
     reserved_bytes: usize,
 ) -> Result<HashSet<String>, Stop> {
-    let (aggregate, work) = (scanner.query.asked.aggregate, scanner.work);
+    let aggregate = scanner.query.asked.aggregate;
+    let work = scanner.work;
     let bytes_max = |bytes| {
         if bytes > reserved_bytes {
             work.require_long_scan()?;
@@ -68,7 +69,8 @@ pub(super) fn keep_winners(
     cells: &mut TenantCells,
     groups_max: usize,
 ) -> Result<(), Stop> {
-    let (query, asked) = (scanner.query, scanner.query.asked);
+    let query = scanner.query;
+    let asked = scanner.query.asked;
     let has_totals = !matches!(asked.aggregate, Aggregate::Distinct | Aggregate::Digest);
     let is_wanted = has_totals && asked.after.is_none() && cells.groups.len() == groups_max;
     let Some(top) = asked.top.filter(|top| is_wanted && *top < groups_max) else {
@@ -79,7 +81,8 @@ pub(super) fn keep_winners(
         asked.period.buckets() * size_of::<Cell>() + asked.by.len() * DIMENSION_BYTES_MAX;
     let reserved_bytes = PAGES_OF_MEMORY * groups_max * group_bytes;
     let winners = winners(scanner, tenant, top, reserved_bytes)?;
-    let (mut groups, mut key) = (Groups::new(asked, None, groups_max), String::new());
+    let mut groups = Groups::new(asked, None, groups_max);
+    let mut key = String::new();
     scan(scanner, tenant, &mut |from, mut rows| {
         rows.retain(|row| winners.contains(query.key_of(from, row.at, &mut key)));
         add_rows(query, from, &rows, &mut groups);

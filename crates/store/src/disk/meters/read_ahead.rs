@@ -83,7 +83,8 @@ impl<'p> LaterPage<'p> {
     }
 
     fn within<T>(&self, times: Range<u64>, read: impl FnOnce(&mut Scanner<'_>) -> T) -> T {
-        let (mut query, commit) = (Query::new(self.asked), self.commit);
+        let mut query = Query::new(self.asked);
+        let commit = self.commit;
         query.times_ms = times;
         read(&mut Scanner::new(
             &query,
@@ -101,10 +102,12 @@ impl<'p> LaterPage<'p> {
     /// The page of the lines that were read ahead, and the end of their times. `None` if the page
     /// begins before the slice, or ends after it.
     fn cells_in(&self, ahead: &Ahead, groups_max: usize) -> Option<(TenantCells, u64)> {
-        let (Ahead { slice, order, .. }, start) = (ahead, self.start());
+        let Ahead { slice, order, .. } = ahead;
+        let start = self.start();
         slice.keys.contains(&start).then_some(())?;
         let later = &order[order.partition_point(|row| *slice.row(*row).group < *start)..];
-        let (mut groups, mut cells) = (GroupCells::default(), vec![None; ahead.buckets.len()]);
+        let mut groups = GroupCells::default();
+        let mut cells = vec![None; ahead.buckets.len()];
         let each = later.chunk_by(|one, next| slice.row(*one).group == slice.row(*next).group);
         let live = each.filter(|rows| rows.iter().any(|row| slice.row(*row).count != 0));
         for rows in live.take(groups_max) {
@@ -125,7 +128,8 @@ impl<'p> LaterPage<'p> {
     /// Reads ahead from this page on, in the memory that the cache has for seeding. `None` if that
     /// is in use, or if commits change the whole period.
     fn read_ahead(&self, groups_max: usize) -> Result<Option<(TenantCells, u64)>, Stop> {
-        let (times, cache) = (self.paging.settled_times(), self.commit.cache);
+        let times = self.paging.settled_times();
+        let cache = self.commit.cache;
         let permit = self.commit.permit.filter(|_| !times.is_empty());
         let Some(_reserved) = permit.and_then(|permit| permit.try_reserve()) else {
             return Ok(None);

@@ -138,7 +138,8 @@ impl<'r> RecordMerge<'r> {
         while let Some(window) = &self.window
             && let Some(prefixes) = window.following()
         {
-            let (tenant, start) = (&window.tenant, sort_key(*prefixes.start()));
+            let tenant = &window.tenant;
+            let start = sort_key(*prefixes.start());
             if self.records.peek()?.is_some_and(|key| key < start) {
                 break;
             }

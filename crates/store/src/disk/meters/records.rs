@@ -97,7 +97,8 @@ impl Records {
             Some(next) => Some(next),
             None => first_of(merge.tenant_after(None)?),
         };
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         while let Some((tenant, first)) = next {
             merge.seek(&tenant, first)?;
             while let Some((key, rows)) = merge.next()? {

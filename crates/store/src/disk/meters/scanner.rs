@@ -141,7 +141,8 @@ impl<'r> Scanner<'r> {
     }
 
     fn read_sources(&mut self, mut pass: Pass<'_, 'r>) -> Result<(), Stop> {
-        let (tenant, times) = (pass.tenant, &pass.times.clone());
+        let tenant = pass.tenant;
+        let times = &pass.times.clone();
         pass.read_few(self.memory)?;
         in_memory(self.memory, tenant).try_for_each(|own| pass.read_chunks(&own.lines, times))?;
         self.runs.iter_mut().try_for_each(|run| pass.read_run(run))
@@ -212,7 +213,8 @@ impl<'r> Pass<'_, 'r> {
 
     /// Visits the lines in memory that are in no chunk.
     fn read_few(&mut self, memory: &[Excerpt]) -> Result<(), Stop> {
-        let (tenant, times) = (self.tenant, self.times.clone());
+        let tenant = self.tenant;
+        let times = self.times.clone();
         let mut chunks = memory.iter().filter_map(|from| from.few_lines(tenant));
         chunks.try_for_each(|lines| self.read_chunk(&lines, &times))
     }
@@ -220,7 +222,9 @@ impl<'r> Pass<'_, 'r> {
     /// Visits the summaries that can stand for their lines. Returns the time ranges whose lines
     /// must be read instead.
     fn read_summaries(&mut self, summaries: &Projection) -> Result<Vec<Range<u64>>, Stop> {
-        let (mut selected, mut unsummed, mut rows) = (Vec::new(), Vec::new(), 0..0);
+        let mut selected = Vec::new();
+        let mut unsummed = Vec::new();
+        let mut rows = 0..0;
         for of_range in summaries.times_ms.chunk_by(u64::eq) {
             rows = rows.end..rows.end + of_range.len();
             let range = summaries.range(rows.start);

@@ -67,7 +67,8 @@ impl Segments {
         let runs = runs.iter().filter(|run| run.has_first_versions);
         let mut lines = ChunkMerge::new(Kind::Line, runs, &[], BLOCKS_AHEAD);
         lines.seek(tenant, start, Order::Asc)?;
-        let (mut rows, mut passed) = (Chunk::default(), 0);
+        let mut rows = Chunk::default();
+        let mut passed = 0;
         while let Some((key, found)) = lines.next()?.filter(|(key, _)| key.time_ms < end_ms) {
             // The lines that are no first versions take time too.
             if rows.memory_bytes().max(passed * size_of::<SortKey>()) >= bytes_max {
@@ -82,13 +83,13 @@ impl Segments {
     }
 
     fn write(&mut self, rows: &Chunk) -> Result<(), StoreError> {
-        let (mut encoder, mut encoded, mut segment) = (Encoder::default(), Vec::new(), Vec::new());
+        let mut encoder = Encoder::default();
+        let mut encoded = Vec::new();
+        let mut segment = Vec::new();
         let chunk_rows = (rows.len() / (1 + rows.memory_bytes() / CHUNK_BYTES)).max(1);
         for first in (0..rows.len()).step_by(chunk_rows) {
-            let (chunk, start) = (
-                rows.part(first..rows.len().min(first + chunk_rows)),
-                encoded.len(),
-            );
+            let chunk = rows.part(first..rows.len().min(first + chunk_rows));
+            let start = encoded.len();
             encoder.encode(&chunk.split(), Kind::Record, &mut encoded);
             let offset = |at: usize| self.file.len() + at as u64;
             segment.push(Placed {

@@ -106,7 +106,8 @@ impl<'r> SmallTenants<'r> {
     /// Adds a line from its text, which costs a fraction of making it a chunk and projecting that.
     /// Returns `false` for a digest, which needs the id.
     fn add_version(&mut self, version: VersionParts<'_>) -> bool {
-        let (asked, labels) = (self.query.asked, Labels::of(version.labels));
+        let asked = self.query.asked;
+        let labels = Labels::of(version.labels);
         let mut filters = asked.filter.iter();
         if let Some((bucket, _)) = self.query.bucket(version.time_ms)
             && filters.all(|(name, allowed)| allowed.contains(labels.dimension(name)))
@@ -119,7 +120,8 @@ impl<'r> SmallTenants<'r> {
                 Aggregate::Latest => (version.time_ms, value),
                 Aggregate::Digest | Aggregate::Distinct => return false,
             });
-            let (group, count) = (asked.by.iter().map(|name| labels.dimension(name)), 1);
+            let group = asked.by.iter().map(|name| labels.dimension(name));
+            let count = 1;
             self.groups.add(
                 group,
                 &Addend {
@@ -152,12 +154,14 @@ impl<'r> SmallTenants<'r> {
     /// Returns `false` at a negative line, unless the measure can subtract it.
     fn add(&mut self, lines: &Projection, rows: Range<usize>) -> Result<bool, Stop> {
         self.work.count(rows.len())?;
-        let (query, aggregate) = (self.query, self.query.asked.aggregate);
+        let query = self.query;
+        let aggregate = self.query.asked.aggregate;
         for at in rows.filter(|at| lines.matches[*at]) {
             let Some((bucket, _)) = query.bucket(lines.times_ms[at]) else {
                 continue;
             };
-            let (count, cell) = (lines.counts[at], cell_of(aggregate, lines, at));
+            let count = lines.counts[at];
+            let cell = cell_of(aggregate, lines, at);
             if count < 0 && !aggregate.adds() {
                 return Ok(false);
             }

@@ -117,7 +117,8 @@ impl StagedReadings {
         look_up: impl FnOnce() -> Result<Record, StoreError>,
         outcome: &mut Outcome<'f>,
     ) -> Result<(), StoreError> {
-        let (FactsOfId { tenant, hash, all }, horizon) = (facts, outcome.horizon);
+        let FactsOfId { tenant, hash, all } = facts;
+        let horizon = outcome.horizon;
         let digest = || digest_of(&self.hasher, (tenant, hash));
         let is_id = |index: &usize| self.changes[*index].id() == (tenant, hash);
         if !self.indexes.is_empty()
@@ -133,7 +134,8 @@ impl StagedReadings {
             });
             return Ok(());
         }
-        let (before, tenant) = (look_up()?, tenant.clone());
+        let before = look_up()?;
+        let tenant = tenant.clone();
         let change = if let [only] = all
             && before.versions.is_empty()
             && !only.has_expired(horizon)
@@ -149,7 +151,8 @@ impl StagedReadings {
                 },
             )
         } else {
-            let (mut after, changing) = (before.clone(), outcome.changing.len());
+            let mut after = before.clone();
+            let changing = outcome.changing.len();
             outcome.add(facts, &mut after, !self.has_overflowed);
             if outcome.changing.len() == changing {
                 return Ok(());

@@ -114,7 +114,9 @@ impl<'l> TenantList<'l> {
     /// Counts a tenant's lines of the meter until they exceed [`SMALL_LINES_MAX`], and moves past
     /// the tenant's shapes.
     fn count_lines(&mut self, tenant: &TenantName) -> Result<u64, StoreError> {
-        let (shapes, meter, mut lines) = (&mut self.shapes, &self.asked.meter, 0);
+        let shapes = &mut self.shapes;
+        let meter = &self.asked.meter;
+        let mut lines = 0;
         let mut key = std::mem::take(&mut self.key);
         key.clear();
         key.push(Section::Shapes as u8);

@@ -86,7 +86,8 @@ impl<'v> View<'v> {
 
     pub(super) fn total(self, scope: &Scope, work: &Work<'_>) -> Result<Decimal, Stop> {
         let (LimitMeasure::Distinct(_), Some(column)) = (&scope.measure, self.of.counted) else {
-            let (mut all, is_sum) = (Totals::default(), scope.measure == LimitMeasure::Sum);
+            let mut all = Totals::default();
+            let is_sum = scope.measure == LimitMeasure::Sum;
             self.select(&scope.filter, work, |_, totals| all = all.plus(totals))?;
             return Ok(if is_sum { all.sum() } else { all.count.into() });
         };
@@ -103,7 +104,8 @@ impl<'v> View<'v> {
         let mut wanted = String::new();
         let mut count = self.table.distinct(key_of(&mut wanted, texts));
         for (key, added) in self.delta.rows() {
-            let ((value, rest), before) = (split_key(key, column), self.table.get(key));
+            let (value, rest) = split_key(key, column);
+            let before = self.table.get(key);
             if !value.is_empty() && rest == wanted {
                 count += i64::from(before.plus(added).count > 0) - i64::from(before.count > 0);
             }
@@ -119,7 +121,8 @@ impl<'v> View<'v> {
         (groups_max, members_max): (usize, usize),
         work: &Work<'_>,
     ) -> Result<(TenantCells, Fit), Stop> {
-        let (mut cells, mut fit) = (TenantCells::default(), Fit::All);
+        let mut cells = TenantCells::default();
+        let mut fit = Fit::All;
         if let Some(column) = self.of.counted.filter(|_| query.distinct.is_some()) {
             if query.allows_counts() {
                 let count = self.distinct(&query.filter, column, work)?;
@@ -142,7 +145,9 @@ impl<'v> View<'v> {
             let mut groups = Groups::new(query, after, groups_max);
             self.select(&query.filter, work, |key, totals| {
                 let text = |name| key.split('\0').nth(self.of.names.binary_search(name).ok()?);
-                let (bucket, count, cell) = (0, totals.count, cell_of(query, totals));
+                let bucket = 0;
+                let count = totals.count;
+                let cell = cell_of(query, totals);
                 if count != 0 {
                     let addend = Addend {
                         bucket,
@@ -176,7 +181,8 @@ impl<'v> View<'v> {
             }
             return best.into_iter().map(|(cell, key)| (key, cell.0)).collect();
         }
-        let (order, after) = (self.table.by_key(), after.map(|key| key.join("\0")));
+        let order = self.table.by_key();
+        let after = after.map(|key| key.join("\0"));
         let is_passed = |key| Some(key) <= after.as_deref();
         let next = &order[order.partition_point(|row| is_passed(self.table.row(*row).0))..];
         let next = next.iter().filter_map(|row| self.live_row(*row));

@@ -75,8 +75,8 @@ impl Inputs<'_> {
     ) -> Result<bool, StoreError> {
         let memory = Vec::from_iter(self.memory.iter().map(|excerpt| excerpt.shape_rows(None)));
         let mut shapes = RowMerge::from(&Section::Shapes.prefix(&[]), self.runs, &memory)?;
-        let (mut expired, mut value) =
-            (ExpiredLines::new(self.runs, self.purged_before), Vec::new());
+        let mut expired = ExpiredLines::new(self.runs, self.purged_before);
+        let mut value = Vec::new();
         while shapes.row().is_some() {
             let mut batch = Vec::new();
             while let Some((key, value)) = shapes.row().filter(|_| batch.len() < SHAPES_MAX) {
@@ -113,11 +113,13 @@ impl Inputs<'_> {
         output: &mut RunWriter,
         count_row: &mut impl FnMut() -> Result<bool, StoreError>,
     ) -> Result<bool, StoreError> {
-        let (runs, start_ms) = (self.runs_with_chunks(), self.purged_before.ms());
+        let runs = self.runs_with_chunks();
+        let start_ms = self.purged_before.ms();
         let scratch = Scratch::new(output.files(), self.spared_bytes);
         // A first version whose line is dropped needs a stub.
         let mut merge = RecordMerge::new(&runs, self.memory, &scratch, start_ms);
-        let (mut writer, mut buffer) = (ChunkWriter::new(output, Kind::Record, None), Vec::new());
+        let mut writer = ChunkWriter::new(output, Kind::Record, None);
+        let mut buffer = Vec::new();
         let mut last = None;
         while let Some(tenant) = merge.tenant_after(last.as_ref())? {
             let tenant = &*last.insert(tenant);
@@ -165,7 +167,8 @@ impl Inputs<'_> {
         };
         let sorter = Sorter::new(Scratch::new(output.files(), self.spared_bytes), sorted_max);
         let mut writer = ChunkWriter::new(output, Kind::Line, Some(PointerWriter(sorter)));
-        let (mut last, start) = (None, SortKey::first_at(self.purged_before.ms()));
+        let mut last = None;
+        let start = SortKey::first_at(self.purged_before.ms());
         while let Some(tenant) = merge.tenant_after(last.as_ref())? {
             let tenant = &*last.insert(tenant);
             if self.erased.hides(tenant) {

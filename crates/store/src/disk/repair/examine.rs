@@ -61,7 +61,8 @@ impl fmt::Display for Examination {
             writeln!(f, "{place}")?;
         }
         let places = agree(self.damaged, "place is", "places are");
-        let (damaged, lost) = (self.damaged, self.items_lost);
+        let damaged = self.damaged;
+        let lost = self.items_lost;
         let all = counted(self.items + lost, "item");
         let later = match self.journal_damage {
             Some(_) => ", nor those that the journal has after its damage",
@@ -154,7 +155,8 @@ impl Examination {
     /// Examines the checkpoint and the cold epochs.
     fn examine_position(&mut self, files: &dyn Files, manifest: &Manifest) {
         let of_checkpoint = (manifest.checkpoint != 0).then(|| {
-            let (number, commit) = (manifest.checkpoint, manifest.commit);
+            let number = manifest.checkpoint;
+            let commit = manifest.commit;
             checkpoint::read(files, number, commit).err()
         });
         let of_epochs = (manifest.epochs != 0)
@@ -200,7 +202,8 @@ impl Examination {
     }
 
     fn examine_run(&mut self, run: &Run, part_bytes: u64, intact: &mut Intact) {
-        let (mut block, records) = (Vec::new(), run.rows.blocks_of(run.records_section()));
+        let mut block = Vec::new();
+        let records = run.rows.blocks_of(run.records_section());
         let has_readings = run.has_readings().unwrap_or(true);
         for number in run.blocks()..run.blocks() + run.rows.blocks() {
             if let Err(error) = run.read_blocks(number, 1, &mut block) {
@@ -248,7 +251,8 @@ impl Examination {
     /// blocks are intact and that the index leads to their keys.
     fn examine_blocks(&mut self, run: &Run, part: &FilterPart<'_>, intact: &mut Intact) {
         let is_first = part.first == 0;
-        let (mut bytes, mut keys) = (Vec::new(), DecodedKeys::default());
+        let mut bytes = Vec::new();
+        let mut keys = DecodedKeys::default();
         let mut last = None;
         for number in 0..run.blocks() {
             keys.clear();

@@ -25,7 +25,8 @@ use headcount_model::{ITEM_HASH_BYTES, Order, TenantName};
 /// Whether all versions in a run can be read.
 pub(super) fn has_all(files: &Arc<dyn Files>, entry: &RunEntry) -> bool {
     let read = |run: &Arc<Run>, kind| {
-        let (mut merge, mut last) = (ChunkMerge::new(kind, [run], &[], BLOCKS_AHEAD), None);
+        let mut merge = ChunkMerge::new(kind, [run], &[], BLOCKS_AHEAD);
+        let mut last = None;
         while let Some(tenant) = merge.tenant_after(last.as_ref())? {
             merge.seek(last.insert(tenant), SortKey::MIN, Order::Asc)?;
             while merge.next()?.is_some() {}
@@ -58,7 +59,8 @@ impl Pieces {
         } else {
             kind.prefix(tenant.as_str())
         };
-        let (rest, is_shared) = (key.strip_prefix(&prefix[..]), kind.is_shared(key));
+        let rest = key.strip_prefix(&prefix[..]);
+        let is_shared = kind.is_shared(key);
         let begins = |rest: &[u8]| {
             is_legacy && rest.len() == ITEM_HASH_BYTES || StoredChunk::begins_at(rest)
         };
@@ -71,7 +73,8 @@ impl Pieces {
         } else {
             return None;
         }
-        let (StoredChunk { key, value: joined }, mut chunk) = (&self.stored, Chunk::default());
+        let StoredChunk { key, value: joined } = &self.stored;
+        let mut chunk = Chunk::default();
         if is_legacy {
             (value.len() < legacy_records::PIECE_BYTES).then_some(())?;
             legacy_records::push(key.get(prefix.len()..)?, joined, &mut chunk)?;
@@ -98,8 +101,10 @@ pub(super) fn copy(
         return Ok(());
     }
     let file = from.open_file(&run::name(run))?;
-    let (mut bytes, mut row) = (vec![0; BLOCK_BYTES], RowCursor::default());
-    let (mut pieces, mut records) = (Pieces::default(), Spill::default());
+    let mut bytes = vec![0; BLOCK_BYTES];
+    let mut row = RowCursor::default();
+    let mut pieces = Pieces::default();
+    let mut records = Spill::default();
     for number in 0..(file.len()? / BLOCK_BYTES as u64).saturating_sub(1) {
         let is_read = file.read_at(&mut bytes, block_at(number)).is_ok();
         if !is_read || !block::is_intact(&bytes, run, number) {

@@ -52,10 +52,12 @@ impl Digest {
         slice: &Range<u128>,
         sorter: &dyn Fn() -> Sorter,
     ) -> Result<(), StoreError> {
-        let (mut digest, mut sorting) = (*self, sorter());
+        let mut digest = *self;
+        let mut sorting = sorter();
         let added = facts.each_id(slice, &mut sorting, |tenant, ids| {
             for id in ids {
-                let (tenant, fact) = (tenant.as_str(), Earliest(id.tag()));
+                let tenant = tenant.as_str();
+                let fact = Earliest(id.tag());
                 digest.add(tenant, Row::Id(id.hash(), fact));
                 Earliest::NONE.yields_to(fact, |at, ids| digest.add(tenant, Row::Total(at, ids)));
             }
@@ -85,7 +87,8 @@ pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
     }
     let mut recent = Ledger::default();
     let (version, views, meters, erased, horizon) = {
-        let (committed, version) = (shared.committed.read(), shared.version());
+        let committed = shared.committed.read();
+        let version = shared.version();
         version
             .memtables()
             .for_each(|memtable| recent.absorb(&memtable.read().ledger));

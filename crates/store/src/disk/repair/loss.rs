@@ -35,7 +35,8 @@ impl Intact {
     pub(super) fn loss(self, files: &dyn Files, manifest: &Manifest) -> Loss {
         let all = manifest.runs.iter().map(|run| run.keys);
         let keys = all.fold(0, u64::saturating_add).saturating_sub(self.keys);
-        let (number, commit) = (manifest.checkpoint, manifest.commit);
+        let number = manifest.checkpoint;
+        let commit = manifest.commit;
         let items = if !manifest.is_dated || keys == 0 {
             Some(keys)
         } else if manifest.has_deletions {

@@ -15,13 +15,16 @@ pub fn lost_readings(reader: &impl StoreReader) -> Result<Vec<(TenantName, u64)>
         mut readings,
         ..
     } = reader.snapshot()?;
-    let (mut lost, mut next) = (Vec::new(), readings.next().transpose()?);
+    let mut lost = Vec::new();
+    let mut next = readings.next().transpose()?;
     for counted in counts()? {
         let (group, ids) = counted?;
         if group.kind() != GroupKind::ReadingIds {
             continue;
         }
-        let (tenant, mut records, mut last_id) = (group.tenant(), 0, None);
+        let tenant = group.tenant();
+        let mut records = 0;
+        let mut last_id = None;
         // The versions of one id are adjacent.
         while let Some(version) =
             next.take_if(|version| version.tenant.tenant().as_str() == tenant.as_str())

@@ -88,10 +88,8 @@ fn take_off_lines(
     horizon: Horizon,
     balance: &mut Balance,
 ) -> Result<(), StoreError> {
-    let (mut merge, mut last) = (
-        ChunkMerge::new(Kind::Line, runs, memory, BLOCKS_AHEAD),
-        None,
-    );
+    let mut merge = ChunkMerge::new(Kind::Line, runs, memory, BLOCKS_AHEAD);
+    let mut last = None;
     while let Some(tenant) = merge.tenant_after(last.as_ref())? {
         merge.seek(&tenant, SortKey::MIN, Order::Asc)?;
         while let Some((_, lines)) = merge.next()?.filter(|_| !erased.hides(&tenant)) {

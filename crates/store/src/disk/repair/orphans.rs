@@ -37,7 +37,9 @@ impl NeededIds {
     ) -> Result<KeyBuffer, StoreError> {
         let mut batch = std::mem::take(&mut self.0);
         batch.keys.sort_unstable();
-        let (tenants, mut lookups, mut missing) = (batch.asked(), Lookups::default(), Vec::new());
+        let tenants = batch.asked();
+        let mut lookups = Lookups::default();
+        let mut missing = Vec::new();
         for needed in batch.keys.chunks(KEYS_AT_ONCE) {
             let mut absent = needed.to_vec();
             absent.dedup();
@@ -74,7 +76,8 @@ pub fn count_orphans(reader: &DiskReader) -> Result<u64, StoreError> {
         let missing = needed.take_missing(&version.runs, is_in_memory);
         missing.map(|missing| missing.keys.len() as u64)
     };
-    let (mut needed, mut orphans) = (NeededIds::default(), 0);
+    let mut needed = NeededIds::default();
+    let mut orphans = 0;
     for group in groups.chain(readings) {
         let group = group?;
         needed.push(&group.tenant, &group.hashes);

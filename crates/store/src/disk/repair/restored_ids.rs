@@ -34,13 +34,15 @@ pub(super) struct Unfinished<'a> {
 impl Unfinished<'_> {
     /// Adds the missing ids that other keys refer to. Returns their number.
     pub(super) fn restore_ids(mut self, options: &DiskOptions) -> Result<u64, StoreError> {
-        let (copied, ids) = (self.runs.len(), self.committed.totals.ids);
+        let copied = self.runs.len();
+        let ids = self.committed.totals.ids;
         let mut erased = ErasedTenants::clone(self.committed.erased());
         erased.extend(self.journaled.keys().filter_map(GroupName::erased));
         let mut in_runs = MergeIter::new(self.runs.iter().cloned().map(Source::run).collect())?;
         let readings =
             Records::new(self.runs.clone(), Vec::new()).into_groups(self.committed.horizon());
-        let (journaled, mut needed) = (self.journaled, NeededIds::default());
+        let journaled = self.journaled;
+        let mut needed = NeededIds::default();
         let mut need = |group: &GroupName, hashes: &[ItemHash]| {
             // A compaction may have dropped the ids of hidden keys.
             if !erased.hides(group) {
@@ -81,7 +83,8 @@ impl Unfinished<'_> {
         for (group, hashes) in ids.groups() {
             self.committed.add_ingested(group, hashes.len() as u64);
         }
-        let (mut keys, mut sources) = (ids.hashes.len() as u64, vec![Source::memory(ids)]);
+        let mut keys = ids.hashes.len() as u64;
+        let mut sources = vec![Source::memory(ids)];
         while self.runs.len() > copied
             && let Some(run) = self.runs.pop_if(|run| run.keys <= 2 * keys)
         {
@@ -89,7 +92,8 @@ impl Unfinished<'_> {
             run.retire();
             sources.push(Source::run(run));
         }
-        let (files, filter) = (Arc::clone(self.files), self.filters.make(keys));
+        let files = Arc::clone(self.files);
+        let filter = self.filters.make(keys);
         let mut writer = RunWriter::create(files, *self.next_number, filter)?;
         *self.next_number += 1;
         copy(&mut MergeIter::new(sources)?, &mut writer)?;

@@ -121,7 +121,8 @@ pub(crate) fn salvage_without_journal(
     to: &Arc<dyn Files>,
     options: &DiskOptions,
 ) -> Result<Salvaged, StoreError> {
-    let (segment, base) = (manifest.first_segment, manifest.commit.saturating_add(1));
+    let segment = manifest.first_segment;
+    let base = manifest.commit.saturating_add(1);
     Journal::create(&**to, segment, base, options.journal_ahead_bytes, None)?;
     salvage_runs(from, manifest, Journaled::default(), to, options)
 }
@@ -137,7 +138,8 @@ fn salvage_runs(
     let mut copies = Copies::new(journaled.keys);
     let filters = Filters::new(options.filters_bytes_max());
     copies.copy_runs(&**from, &mut manifest, (to, &filters), options)?;
-    let (mut committed, loss) = (copies.committed, copies.intact.loss(&**from, &manifest));
+    let mut committed = copies.committed;
+    let loss = copies.intact.loss(&**from, &manifest);
     let items_doubled = copies.intact.items - committed.totals.ids;
     let unfinished = Unfinished {
         files: to,
@@ -161,7 +163,8 @@ fn salvage_runs(
     // Totals and lines are not copied as such: with some of them lost, the remaining signed rows
     // would revive or negate amounts. Recovery rebuilds them from the keys and records.
     (manifest.derived, manifest.lines_derived) = (None, None);
-    let (has_taken_back, has_horizon) = (manifest.has_deletions, manifest.has_horizon);
+    let has_taken_back = manifest.has_deletions;
+    let has_horizon = manifest.has_horizon;
     manifest.runs = copies
         .runs
         .iter()
@@ -323,7 +326,8 @@ fn copy_position(
     manifest: &Manifest,
     committed: &mut CommittedState,
 ) -> Result<Option<StoreError>, StoreError> {
-    let (number, commit) = (manifest.checkpoint, manifest.commit);
+    let number = manifest.checkpoint;
+    let commit = manifest.commit;
     let mut before = match checkpoint::read(from, number, commit) {
         Ok(before) => before,
         Err(damage) => return Ok(Some(damage)),
@@ -418,13 +422,15 @@ pub(crate) fn read_intact(
     run: u64,
     mut take: impl FnMut(&GroupName, &[ItemHash]) -> Result<(), StoreError>,
 ) -> Result<Vec<Range<u64>>, StoreError> {
-    let (mut damaged, mut next) = (Vec::new(), 0);
+    let mut damaged = Vec::new();
+    let mut next = 0;
     if !from.has(&run::name(run))? {
         return Ok(damaged);
     }
     let file = from.open_file(&run::name(run))?;
     let places = file.len()? / BLOCK_BYTES as u64;
-    let (mut bytes, mut keys) = (vec![0; BLOCK_BYTES], DecodedKeys::default());
+    let mut bytes = vec![0; BLOCK_BYTES];
+    let mut keys = DecodedKeys::default();
     let mut last = None;
     // The data after the blocks never validates as a block.
     for number in 0..places.saturating_sub(1) {
@@ -453,7 +459,8 @@ fn copy(
     name: &str,
     intact_bytes: Option<u64>,
 ) -> Result<(), StoreError> {
-    let (source, target) = (from.open_file(name)?, to.create_file(name)?);
+    let source = from.open_file(name)?;
+    let target = to.create_file(name)?;
     let length = source.len()?;
     let end = intact_bytes.map_or(length, |bytes| bytes.min(length));
     let mut part = vec![0; COPIED_BYTES.min(end) as usize];

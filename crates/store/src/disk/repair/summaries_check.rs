@@ -138,12 +138,14 @@ fn is_tenant_right(
     lines: &mut ChunkReader<'_>,
     summaries: &mut ChunkReader<'_>,
 ) -> Result<bool, StoreError> {
-    let (mut summary_rows, mut next) = (0, summaries.seek(tenant, SortKey::MIN)?);
+    let mut summary_rows = 0;
+    let mut next = summaries.seek(tenant, SortKey::MIN)?;
     while let Some(chunk) = next {
         summary_rows += chunk.len();
         next = summaries.next()?;
     }
-    let (mut matched_rows, mut open) = (0, None::<Comparison>);
+    let mut matched_rows = 0;
+    let mut open = None::<Comparison>;
     let mut close = |ended: Option<Comparison>| {
         let matching = ended.filter(|ended| ended.stored == ended.computed);
         matched_rows += matching.map_or(0, |ended| ended.stored.groups.len());

@@ -61,7 +61,8 @@ impl Fingerprint {
 /// A lookup table from two fingerprint fields to the bit mask of two adjacent words. It takes half
 /// as many instructions as shifts.
 static PAIRS: [u64; 1 << (2 * LANE_BITS)] = {
-    let (mut pairs, mut fields) = ([0; _], 0);
+    let mut pairs = [0; _];
+    let mut fields = 0;
     while fields < pairs.len() {
         pairs[fields] = 1 << (fields % 32) | 1 << (32 + fields / 32);
         fields += 1;

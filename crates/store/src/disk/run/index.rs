@@ -246,7 +246,8 @@ mod tests {
                 (GroupName::new(name).expect("valid"), ItemHash([*byte; _]))
             });
             let keys: Vec<_> = keys.collect();
-            let (last, first) = (&keys[0], &keys[1]);
+            let last = &keys[0];
+            let first = &keys[1];
             let begin = between(Some(&last.0), &first.0, first.1);
             prop_assert!(*last < begin && begin <= *first, "{begin:?}");
             prop_assert!(between(None, &first.0, first.1) <= *first);

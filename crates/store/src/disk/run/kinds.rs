@@ -13,8 +13,10 @@ use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, TenantName}
 impl Run {
     /// The run's key counts by kind.
     pub(crate) fn totals(&self) -> Result<KeyTotals, StoreError> {
-        let (least, mut loaded) = (TenantName::least(), LoadedBlock::default());
-        let (mut totals, mut start) = (KeyTotals::default(), 0);
+        let least = TenantName::least();
+        let mut loaded = LoadedBlock::default();
+        let mut totals = KeyTotals::default();
+        let mut start = 0;
         for (at, &kind) in GroupKind::ALL.iter().enumerate() {
             let end = match GroupKind::ALL.get(at + 1) {
                 Some(next) => {

@@ -19,7 +19,8 @@ const CHUNK_ROWS: usize = 128;
 
 /// Appends a record to a chunk; `None` if invalid. `hash` is the row key without its prefix.
 pub(crate) fn push(hash: &[u8], value: &[u8], chunk: &mut Chunk) -> Option<ItemHash> {
-    let (hash, mut buffer) = (ItemHash(hash.try_into().ok()?), Vec::new());
+    let hash = ItemHash(hash.try_into().ok()?);
+    let mut buffer = Vec::new();
     for text in str::from_utf8(value).ok()?.split('\0') {
         let version = Version::trusted(text);
         chunk.push(&ChunkRow::new(hash, "", &version, &mut buffer));
@@ -32,11 +33,14 @@ pub(crate) fn read_chunk(
     rows: &mut RowReader<'_>,
     prefix: &[u8],
 ) -> Result<(Chunk, Bounds), StoreError> {
-    let (mut chunk, mut bounds) = (Chunk::default(), Bounds::default());
+    let mut chunk = Chunk::default();
+    let mut bounds = Bounds::default();
     while chunk.len() < CHUNK_ROWS
         && let Some((key, piece)) = rows.bytes().filter(|(key, _)| key.starts_with(prefix))
     {
-        let (key, mut value, mut last_bytes) = (key.to_vec(), piece.to_vec(), piece.len());
+        let key = key.to_vec();
+        let mut value = piece.to_vec();
+        let mut last_bytes = piece.len();
         while last_bytes == PIECE_BYTES {
             rows.advance()?;
             let piece = rows.bytes().filter(|(its, _)| its.starts_with(&key));

@@ -254,7 +254,8 @@ mod tests {
     }
 
     fn drain(mut merged: MergeIter) -> Result<Keys, StoreError> {
-        let (mut keys, mut hashes) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut hashes = Vec::new();
         while let Some(group) = merged.next(&mut hashes)? {
             keys.extend(hashes.iter().map(|hash| (group.clone(), *hash)));
         }

@@ -158,7 +158,8 @@ pub(crate) mod tests {
     proptest! {
         #[test]
         fn rows_survive_the_round_trip(tenant in "[a é]{1,9}", row in row()) {
-            let (mut key, mut value) = (Vec::new(), Vec::new());
+            let mut key = Vec::new();
+            let mut value = Vec::new();
             row.put_key(tenant.as_bytes(), &mut key);
             row.put_value(&mut value);
             prop_assert_eq!(Row::decode(&key, &value), Some((tenant.as_bytes(), row)));

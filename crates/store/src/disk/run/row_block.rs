@@ -176,14 +176,16 @@ mod tests {
             at in HEAD_BYTES..64,
             byte: u8,
         ) {
-            let (mut builder, mut block) = (RowBlockBuilder::default(), Vec::new());
+            let mut builder = RowBlockBuilder::default();
+            let mut block = Vec::new();
             let rows = rows.into_iter().map(|(key, value)| (key.into_bytes(), value.into_bytes()));
             let rows = Vec::from_iter(rows.take_while(|(key, value)| builder.push(key, value)));
             builder.finish(7, 3, &mut block);
             prop_assert!(is_intact(&block, 7, 3));
             prop_assert_eq!(DecodedKeys::default().append(&block), Some(()));
             let read = |block: &[u8]| {
-                let (mut cursor, mut read) = (RowCursor::default(), Vec::new());
+                let mut cursor = RowCursor::default();
+                let mut read = Vec::new();
                 cursor.rewind(block);
                 while cursor.next(block)? {
                     read.push((cursor.key.clone(), cursor.value.clone()));

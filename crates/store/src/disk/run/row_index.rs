@@ -143,7 +143,8 @@ impl RowIndex {
             return Some(index);
         }
         let mut cursor = Cursor::new(bytes.strip_prefix(&MARK)?);
-        let (first, last) = (Quarter::new(cursor.u32()?)?, Quarter::new(cursor.u32()?)?);
+        let first = Quarter::new(cursor.u32()?)?;
+        let last = Quarter::new(cursor.u32()?)?;
         index.span = (first <= last).then_some((first, last));
         let mut before: (&[u8], &[u8]) = (&[], &[]);
         while cursor.remaining() > 0 {

@@ -141,7 +141,8 @@ impl Run {
     /// The total size of the blocks that hold only rows hidden by `erased`; `None` if no row of the
     /// run is hidden.
     pub(crate) fn hidden_rows(&self, erased: &ErasedTenants) -> Result<Option<u64>, StoreError> {
-        let (mut reader, mut hidden) = (RowReader::new(self, 1), None);
+        let mut reader = RowReader::new(self, 1);
+        let mut hidden = None;
         let sections = [Vec::new()]
             .into_iter()
             .chain(Section::ALL.map(|section| section.prefix(&[])));
@@ -195,7 +196,8 @@ mod tests {
             rows in prop::collection::vec((0..3_usize, "a|ab|b{200}[a-c]", row()), 0..1_500),
             sought in prop::collection::btree_set("[a-c]{0,2}|b{200}b", 0..4),
         ) {
-            let (mut parts, mut all) = (vec![BTreeMap::new(); 3], BTreeMap::<_, Row>::new());
+            let mut parts = vec![BTreeMap::new(); 3];
+            let mut all = BTreeMap::<_, Row>::new();
             for (part, tenant, row) in rows {
                 parts[part].insert(key_of(&tenant, row), row);
             }

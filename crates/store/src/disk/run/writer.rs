@@ -189,7 +189,8 @@ impl RunWriter {
     /// Appends the next chunk, in pieces that fill their blocks.
     pub(crate) fn push_chunk(&mut self, chunk: &StoredChunk) -> Result<(), StoreError> {
         self.has_chunks = true;
-        let (mut key, mut rest) = (Cow::from(&chunk.key), &chunk.value[..]);
+        let mut key = Cow::from(&chunk.key);
+        let mut rest = &chunk.value[..];
         for next in 1.. {
             if self.row_block.room(&key) < PIECE_BYTES_MIN.min(rest.len()) {
                 self.end_row_block()?;

@@ -29,8 +29,8 @@ fn may_have(run: &Run, block: u64, Slice(slice): &Slice) -> bool {
     else {
         return true;
     };
-    let (begins_before_end, ends_after_start) =
-        (number(first) < slice.end, number(end) > slice.start);
+    let begins_before_end = number(first) < slice.end;
+    let ends_after_start = number(end) > slice.start;
     // The index stores each name once, so comparing pointers is enough.
     if std::ptr::eq(name, next) {
         return begins_before_end && ends_after_start;

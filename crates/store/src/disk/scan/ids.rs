@@ -86,7 +86,8 @@ impl Ids {
         let Self::Sorted(sorter) = self else {
             return true;
         };
-        let (mut id, mut before) = (None, Before::default());
+        let mut id = None;
+        let mut before = Before::default();
         let drained = sorter.drain(|records| {
             for (record, is_older) in records.iter().zip(find(older, records)?) {
                 let bucket = record.tag() as u16;

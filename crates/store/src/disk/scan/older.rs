@@ -37,8 +37,10 @@ impl<'r> Older<'r> {
         slice: &Slice,
         is_cancelled: &'r AtomicBool,
     ) -> Result<Self, StoreError> {
-        let (tenant, from) = (tenant.as_str().as_bytes(), Earliest::at(from));
-        let (mut reader, mut key) = (RowReader::new(run, BLOCKS_AT_ONCE), Vec::new());
+        let tenant = tenant.as_str().as_bytes();
+        let from = Earliest::at(from);
+        let mut reader = RowReader::new(run, BLOCKS_AT_ONCE);
+        let mut key = Vec::new();
         Row::Id(hash_of(slice.0.start), from).put_key(tenant, &mut key);
         reader.seek(&key)?;
         Ok(Self {

@@ -196,7 +196,8 @@ impl Plan {
                 plan.extents.push(None);
                 continue;
             }
-            let (voids, mut known) = (plan.voids_in_runs(tenant)?, None);
+            let voids = plan.voids_in_runs(tenant)?;
+            let mut known = None;
             extent.sightings += voids;
             extent.ids += voids;
             if plan.asked.shape == UsageKind::Cohorts {
@@ -279,7 +280,8 @@ impl Plan {
     }
 
     fn voids_in_runs(&self, tenant: &TenantName) -> Result<u64, StoreError> {
-        let (voids, mut loaded) = (tenant.voids(), LoadedBlock::default());
+        let voids = tenant.voids();
+        let mut loaded = LoadedBlock::default();
         let runs = self.runs_with_voids();
         runs.map(|run| run.keys_between(&voids, &voids, &mut loaded))
             .sum()
@@ -287,10 +289,12 @@ impl Plan {
 
     /// The exact number of keys that the runs have in some groups.
     fn in_runs(&self, names: &Range<GroupName>) -> Result<u64, StoreError> {
-        let (mut sum, mut loaded) = (0, LoadedBlock::default());
+        let mut sum = 0;
+        let mut loaded = LoadedBlock::default();
         for run in &self.runs {
             let mut before = |name| run.place(name, &ItemHash([0; _]), &mut loaded);
-            let (start, end) = (before(&names.start)?.before, before(&names.end)?.before);
+            let start = before(&names.start)?.before;
+            let end = before(&names.end)?.before;
             sum += end.saturating_sub(start);
         }
         Ok(sum)
@@ -320,7 +324,8 @@ impl Plan {
     /// Adds the jobs of the next tenant. Small tenants share a job, and so one pass over the
     /// memtables. `shared` counts the last job's sightings: in memtables, and in total.
     fn add_jobs(&mut self, mut extent: Extent, shared: &mut (u64, u64)) {
-        let (at, slices) = (self.extents.len(), extent.slices(&self.sizes));
+        let at = self.extents.len();
+        let slices = extent.slices(&self.sizes);
         *shared = (shared.0 + extent.in_memory, shared.1 + extent.sightings);
         let fits = shared.0 <= self.sizes.in_memory_max && shared.1 <= self.sizes.shared_max;
         match self.jobs.last_mut() {

@@ -17,7 +17,8 @@ impl Slice {
     /// Divides the hash space into `count` slices that cover equal parts of `span`. A partition
     /// holds only a subrange of each tenant's hashes.
     pub(super) fn divide(span: &Range<u128>, count: u64) -> impl Iterator<Item = Self> {
-        let (start, count) = (span.start, u128::from(count));
+        let start = span.start;
+        let count = u128::from(count);
         let width = span.end.saturating_sub(start) / count;
         let boundary = move |at: u128| match at {
             0 => Self::ALL.0.start,

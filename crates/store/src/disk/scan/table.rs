@@ -65,10 +65,13 @@ impl IdTable {
         bucket: u16,
         mut take: impl FnMut(&[Before]),
     ) -> bool {
-        let (slots, factor) = (&mut self.slots[..], self.factor);
-        let (shift, mask) = (u64::BITS - slots.len().trailing_zeros(), slots.len() - 1);
+        let slots = &mut self.slots[..];
+        let factor = self.factor;
+        let shift = u64::BITS - slots.len().trailing_zeros();
+        let mask = slots.len() - 1;
         let place = |tail: u64| (tail.wrapping_mul(factor) >> shift) as usize & mask;
-        let (mut known, mut room) = ([Before::default(); TOUCHED_AT_ONCE], self.room);
+        let mut known = [Before::default(); TOUCHED_AT_ONCE];
+        let mut room = self.room;
         for hashes in hashes.chunks(TOUCHED_AT_ONCE) {
             // Prefetch the slots: without branches, the cache misses overlap.
             let heads = hashes.iter().map(|hash| slots[place(halves(hash).1)].head);

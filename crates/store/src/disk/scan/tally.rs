@@ -62,7 +62,8 @@ impl Tally {
                 .filter(|sighting| sighting.last < end)
                 .count() as u64
         };
-        let (at, window) = (usize::from(now), self.shape.window());
+        let at = usize::from(now);
+        let window = self.shape.window();
         if at >= window {
             self.total += last_before(window as u16);
         }
@@ -87,7 +88,8 @@ impl Tally {
     }
 
     pub(super) fn finish(self) -> Usage {
-        let (cells, last) = (&self.cells, self.buckets);
+        let cells = &self.cells;
+        let last = self.buckets;
         let buckets = if self.shape == UsageKind::Cohorts {
             let cohort = |first| (first..=last).map(move |now| cells[now * (last + 1) + first]);
             (1..=last).flat_map(cohort).collect()

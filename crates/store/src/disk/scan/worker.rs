@@ -30,7 +30,8 @@ impl Plan {
         threads: usize,
         is_cancelled: &AtomicBool,
     ) -> Result<Option<Vec<Usage>>, StoreError> {
-        let (next, found) = (AtomicUsize::new(0), Mutex::new(self.known.clone()));
+        let next = AtomicUsize::new(0);
+        let found = Mutex::new(self.known.clone());
         let work = || {
             let mut worker = Worker::new(self, &found, is_cancelled);
             while let Some(job) = self.jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
@@ -109,7 +110,8 @@ impl<'w> Worker<'w> {
     /// Copies the sightings of a job from the memtables. Returns `false` if `may_refuse` is set and
     /// there are far more than planned.
     fn copy(&mut self, tenants: std::ops::Range<usize>, slice: &Slice, may_refuse: bool) -> bool {
-        let (copies, extents) = (&mut self.copies, &self.plan.extents);
+        let copies = &mut self.copies;
+        let extents = &self.plan.extents;
         let copies_max = if may_refuse {
             2 * self.plan.sizes.in_memory_max as usize
         } else {
@@ -140,7 +142,8 @@ impl<'w> Worker<'w> {
             ..
         } = self.plan;
         let runs = runs_with_rows.iter().filter(|_| extent.rows > 0);
-        let (tenant, from) = (&asked.tenants[at], asked.period.quarters().start);
+        let tenant = &asked.tenants[at];
+        let from = asked.period.quarters().start;
         runs.map(|run| Older::new(run, tenant, from, slice, self.is_cancelled))
             .collect()
     }

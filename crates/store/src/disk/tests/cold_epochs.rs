@@ -42,7 +42,8 @@ impl Expected {
     fn work(&mut self, store: &mut DiskStore, random: &mut Random) -> Result<(), StoreError> {
         for _ in 0..40 {
             self.in_doubt = self.committed.clone();
-            let (ingests, mut ingested) = (random.below(6) == 0, Position::default());
+            let ingests = random.below(6) == 0;
+            let mut ingested = Position::default();
             for _ in 0..=random.below(3) {
                 let id = self.draw(random);
                 let checksum = id.sequence as u32;
@@ -91,7 +92,8 @@ impl Expected {
 fn a_fault_at_every_operation_loses_no_epoch() {
     for fault in [Fault::Crash, Fault::Error, Fault::Full(0), Fault::Full(400)] {
         for at in 1..700 {
-            let (disk, mut expected) = (SimDisk::default(), Expected::default());
+            let disk = SimDisk::default();
+            let mut expected = Expected::default();
             disk.inject(fault, at);
             if let Ok(mut store) = open(&disk, 4) {
                 drop(expected.work(&mut store, &mut Random(1)));
@@ -107,7 +109,8 @@ fn a_fault_at_every_operation_loses_no_epoch() {
 #[test]
 fn epochs_become_cold_and_live_again_in_any_order() {
     for seed in 1..100 {
-        let (disk, mut expected) = (SimDisk::default(), Expected::default());
+        let disk = SimDisk::default();
+        let mut expected = Expected::default();
         let mut random = Random(seed);
         for _ in 0..3 {
             let mut store = open(&disk, 4).expect("opened");

@@ -90,15 +90,18 @@ fn first_sighting(write: Write, before: u32, fault: Option<(Fault, u64)>) -> u64
     let mut store = open(&files);
     commit(&mut store, &[ids("a", 0..before)]).expect("committed");
     assert!(!is_dated(), "earlier releases read a store without events");
-    let (events, began) = ([seen("b", 1, 0..9), ids("b", 0..9)], files.operations());
+    let events = [seen("b", 1, 0..9), ids("b", 0..9)];
+    let began = files.operations();
     files.inject(fault);
     let is_acknowledged = write(&mut store, &events).is_ok();
     drop(store.close());
-    let (operations, at) = (files.operations() - began, fault.map_or(0, |(_, at)| at));
+    let operations = files.operations() - began;
+    let at = fault.map_or(0, |(_, at)| at);
     files.crash(&mut Random(at));
     files.inject(None);
 
-    let (was_dated, mut store) = (is_dated(), open(&files));
+    let was_dated = is_dated();
+    let mut store = open(&files);
     let all = [u64::from(before) + 9, 9, 0];
     match totals(&store) {
         found if found == all => assert!(was_dated, "at {at}"),
@@ -155,7 +158,8 @@ fn examined(files: &SimFiles) -> String {
 fn lost_items_and_lost_sightings_are_told_apart() {
     for (block, had) in (0..).zip([" events, of", " items or events\n", " items, of"]) {
         let files = with_damaged_block(block);
-        let (told, (salvaged, store)) = (examined(&files), salvage(&files));
+        let told = examined(&files);
+        let (salvaged, store) = salvage(&files);
         assert!(
             told.contains(had) && told.contains(" of 500 items"),
             "{told}"

@@ -70,7 +70,8 @@ pub(super) fn with_a_wrong_filter() -> SimFiles {
     let mut foot = [0; FOOT_BYTES as usize];
     file.read_at(&mut foot, foot_at).expect("read");
     let mut foot = Foot::unseal(&foot).expect("intact");
-    let (at, bytes) = (foot.filter_at().expect("known"), foot.filter_bytes as usize);
+    let at = foot.filter_at().expect("known");
+    let bytes = foot.filter_bytes as usize;
     let empty = vec![0; bytes];
     foot.filter_crc = crc32fast::hash(&empty);
     file.write_at(&empty, at).expect("written");

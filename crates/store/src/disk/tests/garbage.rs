@@ -39,7 +39,8 @@ fn items(files: &SimFiles) -> Result<u64, StoreError> {
         "counts and position are of one commit"
     );
     for item in 0..report.items {
-        let (tenant, hash) = (tenant(item), ItemHash::of_id(&item.to_string()));
+        let tenant = tenant(item);
+        let hash = ItemHash::of_id(&item.to_string());
         let is_in = reader.contains(&tenant.expect("valid"), &hash)?;
         assert!(is_in, "item {item} is counted but absent");
     }

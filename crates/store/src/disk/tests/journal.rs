@@ -29,7 +29,8 @@ fn a_commit_that_ends_where_its_segment_ends_is_replayed() {
     let added = store.insert(&tenant, &[ItemHash::of_id("1")]);
     assert_eq!(added.expect("inserted"), 1);
     store.commit().expect("committed");
-    let (end, bytes) = (store.journal.position(), store.journal.disk_bytes());
+    let end = store.journal.position();
+    let bytes = store.journal.disk_bytes();
     assert_eq!(end, bytes, "the record fills the segment");
     drop(store);
     let store = open();

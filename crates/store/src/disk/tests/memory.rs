@@ -83,7 +83,8 @@ fn an_open_store_gives_up_memory_and_stays_exact() {
         added
     };
     fill(&mut store, 0..20_000);
-    let (less, of_filters) = (MEMORY_BYTES * 5 / 8, MEMORY_BYTES as u64 / 8);
+    let less = MEMORY_BYTES * 5 / 8;
+    let of_filters = MEMORY_BYTES as u64 / 8;
     assert!(check_memory(&store) > of_filters);
     store.reader().limit_memory(less);
     assert!(check_memory(&store) <= of_filters);
@@ -154,7 +155,8 @@ fn filters_stay_within_their_budget_and_counts_exact() {
 
 #[test]
 fn filters_that_are_read_beside_flushes_stay_within_their_budget() {
-    let (files, mut ids) = (SimFiles::new(), 0);
+    let files = SimFiles::new();
+    let mut ids = 0;
     for start in 0..60 {
         // Each commit fills a segment, and nearly all filters are larger than one.
         let mut store = open_with(&files, MEMORY_BYTES >> (start % 4), 512);
@@ -252,7 +254,8 @@ proptest! {
     #[test]
     fn filters_get_the_memory_left_by_the_tables(memory_bytes_max in 2_usize * 16 * 48..1 << 34) {
         let options = DiskOptions { memory_bytes_max, ..DiskOptions::default() };
-        let (memtables, filters) = (memtables_bytes(&options), options.filters_bytes_max());
+        let memtables = memtables_bytes(&options);
+        let filters = options.filters_bytes_max();
         let counts = options.counts_bytes_max() as u64;
         prop_assert_eq!(memtables + counts + filters, memory_bytes_max as u64);
         prop_assert!(memtables <= counts + filters && 7 * counts <= filters);

@@ -65,7 +65,8 @@ fn an_interrupted_conversion_begins_again() {
 #[test]
 fn a_conversion_without_space_is_refused_and_begins_again() {
     let items = open(&former()).expect("converted");
-    let (items, mut refused) = (items.reader().committed().items(), 0);
+    let items = items.reader().committed().items();
+    let mut refused = 0;
     for bytes in (0..100).map(|step| step * step * 200) {
         let files = former();
         files.leave_space(bytes, false);

@@ -19,7 +19,8 @@ use crate::{Store, StoreReader};
 
 /// The files of a salvaged store, before its first opening.
 pub(super) fn salvaged_files(from: &SimFiles) -> SimFiles {
-    let (manifest, made) = (Manifest::read(from).expect("intact"), SimFiles::new());
+    let manifest = Manifest::read(from).expect("intact");
+    let made = SimFiles::new();
     let [from, to] = [from, &made].map(|files| Arc::new(files.clone()) as Arc<dyn Files>);
     salvage_files(&from, manifest, &to, &options()).expect("salvaged");
     made
@@ -73,7 +74,8 @@ fn an_intact_store_loses_nothing() {
     assert_eq!((salvaged.items_lost, salvaged.damaged.len()), (0, 0));
     assert_eq!(recounted(&store.reader()), ITEMS);
     let before = open(&files).expect("opened");
-    let (before, after) = (before.reader(), store.reader());
+    let before = before.reader();
+    let after = store.reader();
     assert_eq!(
         after.committed().position().whole().expect("read"),
         before.committed().position().whole().expect("read")

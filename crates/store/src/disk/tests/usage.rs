@@ -95,7 +95,8 @@ impl Model {
             };
             self.0[at].values().filter(counts).count() as u64
         };
-        let (from, to) = (boundaries[0], boundaries[boundaries.len() - 1]);
+        let from = boundaries[0];
+        let to = boundaries[boundaries.len() - 1];
         let times = |at: usize| self.0[at].values().flatten();
         let sightings = match measure {
             Measure::Distinct => times(at).filter(|time| (from..to).contains(time)).count(),
@@ -189,7 +190,8 @@ proptest! {
         boundaries.sort_unstable();
         let window = 1 + window.index(boundaries.len() - 1) as u16;
         let shapes = [UsageKind::Rolling(window.try_into().expect("positive")), UsageKind::Cohorts];
-        let (files, mut model) = (SimFiles::new(), Model::default());
+        let files = SimFiles::new();
+        let mut model = Model::default();
         let mut store = open(&files);
         for step in steps {
             let [distinct, new] = [Measure::Distinct, Measure::New].map(|measure| {
@@ -224,7 +226,8 @@ proptest! {
                 prop_assert_eq!(found.expect("intact"), expected);
             }
         }
-        let (reader, ids) = (store.reader(), model.0.iter().flat_map(BTreeMap::values));
+        let reader = store.reader();
+        let ids = model.0.iter().flat_map(BTreeMap::values);
         let committed = reader.committed();
         prop_assert_eq!(committed.items(), ids.clone().count() as u64);
         prop_assert_eq!(committed.sightings(), ids.flatten().count() as u64);
@@ -233,7 +236,8 @@ proptest! {
 
 /// A store with 3,000 ids in each of 40 quarter-hours, and its model.
 fn long_history(files: &SimFiles) -> (DiskStore, Model) {
-    let (mut store, mut model) = (open(files), Model::default());
+    let mut store = open(files);
+    let mut model = Model::default();
     for time in 0..40 {
         let events = (0, time, 100 * time..100 * time + 3_000);
         assert_eq!(post(&mut store, events.clone(), 0), model.post(events));
@@ -245,7 +249,8 @@ fn long_history(files: &SimFiles) -> (DiskStore, Model) {
 #[test]
 fn a_long_scan_can_be_cancelled_and_is_remembered_until_its_period_changes() {
     let (mut store, mut model) = long_history(&SimFiles::new());
-    let (boundaries, measure) = ([2, 10, 38], Measure::Distinct);
+    let boundaries = [2, 10, 38];
+    let measure = Measure::Distinct;
     let asked = asked(&[0], &boundaries, measure);
     let sizes = Sizes {
         ids_near: 1_000,
@@ -270,7 +275,8 @@ fn a_long_scan_can_be_cancelled_and_is_remembered_until_its_period_changes() {
 #[test]
 fn remembered_cohorts_lose_an_id_that_turns_out_to_be_older() {
     let (mut store, mut model) = long_history(&SimFiles::new());
-    let (boundaries, shape) = ([2, 10, 38], UsageKind::Cohorts);
+    let boundaries = [2, 10, 38];
+    let shape = UsageKind::Cohorts;
     let plain = asked(&[0], &boundaries, Measure::Distinct);
     let scan = |store: &DiskStore, asked| begin(store, asked, Sizes::default()).finish();
     scan(&store, &plain).expect("intact");

@@ -100,7 +100,8 @@ impl Entries {
         let of_tenants = changes.chunk_by(|one, next| one.id().0 == next.id().0);
         let full_credit = CommitCredit::new(of_tenants.clone().count());
         for changes in of_tenants {
-            let ((name, _), mut credit) = (changes[0].id(), full_credit);
+            let (name, _) = changes[0].id();
+            let mut credit = full_credit;
             for step in changes.chunks(CHANGES_PER_STEP) {
                 let has_grown = self.tenants.contains_key(name)
                     && self.edit(name, |tenant| tenant.add(step, &mut credit, &mut buffer));

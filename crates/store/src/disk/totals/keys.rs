@@ -109,7 +109,9 @@ impl Keys {
     /// Keeps the keys whose numbers are marked, and numbers them anew. Needs no second copy.
     pub(crate) fn retain(&mut self, is_kept: &[bool]) {
         let mut joined = std::mem::take(&mut self.joined).into_bytes();
-        let (mut marks, mut read, mut written) = (is_kept.iter(), 0, 0);
+        let mut marks = is_kept.iter();
+        let mut read = 0;
+        let mut written = 0;
         self.ends.retain_mut(|end| {
             let key = std::mem::replace(&mut read, *end as usize)..read;
             let is_kept = marks.next() == Some(&true);
@@ -140,7 +142,8 @@ mod tests {
         fn keys_are_numbered_like_a_list_also_after_some_are_dropped(
             rounds in prop::collection::vec(prop::collection::vec("[aé\0]{0,4}", 0..60), 1..4),
         ) {
-            let (mut keys, mut list) = (Keys::default(), Vec::new());
+            let mut keys = Keys::default();
+            let mut list = Vec::new();
             for round in &rounds {
                 for key in round {
                     let known = list.iter().position(|other| *other == key);

@@ -125,7 +125,8 @@ impl<'q> Request<'q> {
     }
 
     fn subject(&self) -> Subject {
-        let (names, fixed) = (self.names(), self.fixed());
+        let names = self.names();
+        let fixed = self.fixed();
         let is_counted = |name: &&String| names.len() == 1 || Some(*name) == self.dimension;
         Subject {
             meter: self.meter.to_owned(),

@@ -158,7 +158,8 @@ pub(super) fn supersedes(read: &Range<u64>, other: &Range<u64>) -> bool {
 /// Whether two periods of one subject look like the same limit for different users: they overlap,
 /// and have about the same length. So the days of many time zones are no rivals of their month.
 pub(super) fn are_rivals(one: &Range<u64>, other: &Range<u64>) -> bool {
-    let (length, other_length) = (one.end - one.start, other.end - other.start);
+    let length = one.end - one.start;
+    let other_length = other.end - other.start;
     let do_overlap = one.start < other.end && other.start < one.end;
     do_overlap && length.max(other_length) / 3 < length.min(other_length)
 }

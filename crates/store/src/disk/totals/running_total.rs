@@ -88,7 +88,8 @@ impl RunningTotal {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        let (of, later) = (&self.subject, self.moving.as_ref().map(|to| &to.later));
+        let of = &self.subject;
+        let later = self.moving.as_ref().map(|to| &to.later);
         let texts = of.filter.values().flatten().chain(&of.names);
         let texts = (texts.chain([&of.meter])).map(|text| TEXT_BYTES + text.len());
         let tables = [self.table.as_deref(), self.recent.as_deref(), later].into_iter();
@@ -242,7 +243,8 @@ impl RunningTotal {
     /// Adds a committed line. Returns the *upkeep*: how many meters and dimensions of the line were
     /// looked up.
     pub(super) fn add(&mut self, line: VersionParts<'_>, sign: i64, buffer: &mut String) -> u64 {
-        let (of, (is_covered, is_moved)) = (&self.subject, self.takes(line.time_ms));
+        let of = &self.subject;
+        let (is_covered, is_moved) = self.takes(line.time_ms);
         if !is_covered && !is_moved {
             return 0;
         }

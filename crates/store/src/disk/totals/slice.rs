@@ -82,7 +82,8 @@ impl Slice {
 
     #[inline]
     pub(crate) fn row(&self, row: u32) -> SliceRow<'_> {
-        let (key, at) = (self.rows.get(row), row as usize);
+        let key = self.rows.get(row);
+        let at = row as usize;
         let parts = self.has_buckets.then(|| key.rsplit_once('\0')).flatten();
         let (group, mark) = parts.unwrap_or((key, ""));
         SliceRow {

@@ -84,7 +84,8 @@ impl Tenant<'_> {
         requests: impl IntoIterator<Item = (usize, Request<'q>)>,
         seeding: Seeding,
     ) -> Found {
-        let (began, mut found) = (self.accounts.tick(), Found::default());
+        let began = self.accounts.tick();
+        let mut found = Found::default();
         for (number, request) in requests {
             if !request.is_cacheable() {
                 found.misses += 1;
@@ -157,7 +158,9 @@ impl Tenant<'_> {
         credit: &mut CommitCredit,
         buffer: &mut String,
     ) -> bool {
-        let (mut visited, mut last_ms, mut has_dropped) = (0, 0, false);
+        let mut visited = 0;
+        let mut last_ms = 0;
+        let mut has_dropped = false;
         for change in changes {
             change.each_line(|line, sign| {
                 let mut upkeep = 0;

@@ -292,7 +292,8 @@ impl Broker {
                 bound.iter().cloned().collect()
             }
         };
-        let (mut is_routed, mut unconfirmed) = (false, Vec::new());
+        let mut is_routed = false;
+        let mut unconfirmed = Vec::new();
         for name in targets {
             let number = self.number();
             let Some(queue) = self.queues.get_mut(&name) else {
@@ -327,7 +328,8 @@ impl Broker {
             .get(&id)
             .map_or(0, |channel| channel.connection);
         let queue = self.accessible(connection, name)?;
-        let (life, message) = (queue.life, queue.ready.pop_front());
+        let life = queue.life;
+        let message = queue.ready.pop_front();
         Ok(message.and_then(|message| self.take(id, name, life, message, true)))
     }
 

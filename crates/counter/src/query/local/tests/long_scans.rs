@@ -66,11 +66,13 @@ impl StoreReader for Endless {
 
 #[tokio::test]
 async fn long_scans_take_turns_are_limited_and_end_with_their_query() {
-    let ((log, counter), (tell, mut told)) = (start(true), unbounded_channel());
+    let (log, counter) = start(true);
+    let (tell, mut told) = unbounded_channel();
     let counter = counter.clone().reading(Endless(counter.reader, tell));
     let scan = |measure| {
         let period = Period::new(vec![Quarter::FIRST, Quarter::LAST]).expect("valid");
-        let (query, counter) = (UsageQuery::of(tenant(), period, measure), counter.clone());
+        let query = UsageQuery::of(tenant(), period, measure);
+        let counter = counter.clone();
         async move { counter.read(&query, &ReadRequirement::default()).await }.boxed()
     };
     let mut admitted = Vec::from_iter((0..LONG_SCANS_MAX).map(|_| scan(Measure::Distinct)));

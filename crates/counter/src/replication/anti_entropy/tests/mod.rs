@@ -159,7 +159,8 @@ impl Peer for Near {
 
 /// Reports that batches may not reach a counter while `passed_by` is set, and counts its calls.
 fn passes_by_where(passed_by: &Arc<AtomicBool>, asked: &Arc<AtomicU64>) -> NotReached {
-    let (passed_by, asked) = (Arc::clone(passed_by), Arc::clone(asked));
+    let passed_by = Arc::clone(passed_by);
+    let asked = Arc::clone(asked);
     Arc::new(move |_| {
         asked.fetch_add(1, Ordering::SeqCst);
         passed_by
@@ -210,10 +211,8 @@ impl World {
     fn new(complete: &[bool]) -> Self {
         let queues: Vec<Queue> = complete.iter().map(|_| Queue::default()).collect();
         let log = Fanout(Arc::new(queues));
-        let (passed_by, asked) = (
-            Arc::new(AtomicBool::new(false)),
-            Arc::new(AtomicU64::new(0)),
-        );
+        let passed_by = Arc::new(AtomicBool::new(false));
+        let asked = Arc::new(AtomicU64::new(0));
         let not_reached = passes_by_where(&passed_by, &asked);
         let cut = Arc::new(AtomicBool::new(false));
         let mut parts = Vec::new();
@@ -222,7 +221,9 @@ impl World {
         }
         let near = |at: usize| {
             let (_, counter, reader) = &parts[at];
-            let (name, counter, reader) = (format!("c{at}"), counter.clone(), reader.clone());
+            let name = format!("c{at}");
+            let counter = counter.clone();
+            let reader = reader.clone();
             Arc::new(Near(name, counter, reader, Arc::clone(&cut))) as Arc<dyn Peer>
         };
         for (at, (control, counter, _)) in parts.iter().enumerate() {

@@ -169,7 +169,8 @@ pub(crate) async fn post_expire(
 ) -> Result<Whole, Problem> {
     grant.check_unrestricted("an expiry")?;
     query.only(ExpireParams::ALL)?;
-    let (before, is_dry_run) = (query.take(BEFORE)?, query.flag(EXPIRE_DRY_RUN)?);
+    let before = query.take(BEFORE)?;
+    let is_dry_run = query.flag(EXPIRE_DRY_RUN)?;
     let is_forced = query.flag(FORCE)?;
     clock::check()?;
     let asked = parse_horizon(&before, query.zone()?.as_ref(), now_ms())

@@ -161,7 +161,8 @@ impl<'m> Merge<'m> {
     }
 
     fn run(mut self, busy: &mut Vec<u64>) -> Result<(), StoreError> {
-        let (shared, busy_before) = (self.shared, busy.len());
+        let shared = self.shared;
+        let busy_before = busy.len();
         busy.extend(self.inputs.iter().map(|run| run.number));
         let number = shared.take_number()?;
         let name = run::name(number);
@@ -207,7 +208,8 @@ impl<'m> Merge<'m> {
         let mut output = RunWriter::create_with(Arc::clone(&shared.files), number, filter)?;
         let mut merged = MergeIter::new(inputs.iter().cloned().map(Source::run).collect())?;
         let mut hashes = Vec::with_capacity(KEYS_AT_ONCE);
-        let (mut unlooked, mut dropped) = (0, 0);
+        let mut unlooked = 0;
+        let mut dropped = 0;
         while let Some(group) = merged.next(&mut hashes)? {
             if self.reopens(group) {
                 self.marks += hashes.len() as u64;

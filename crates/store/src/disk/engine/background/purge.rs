@@ -104,10 +104,8 @@ fn merge_readings(shared: &Shared, due: ReadingsPurge) -> Result<(), StoreError>
     // A single run has no replaced versions, because a flush merges too.
     if runs.len() > 1 || !(runs.is_empty() || horizon.is_none()) {
         // A reading is read twice: as a key and as a line.
-        let (keys, readings) = (
-            runs.iter().map(|run| run.keys),
-            shared.committed.read().reading_ids(),
-        );
+        let keys = runs.iter().map(|run| run.keys);
+        let readings = shared.committed.read().reading_ids();
         shared.state().purge.keys_left = keys.sum::<u64>() + readings;
         // Waiting for another store would make a simulation depend on its timing.
         let turn = (shared.background == Background::Threads).then(|| MERGING.try_lock());

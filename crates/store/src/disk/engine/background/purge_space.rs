@@ -32,7 +32,8 @@ impl Cost {
     /// `reading_ids`.
     pub(crate) fn of_runs(runs: &[Arc<Run>], hidden: u64, reading_ids: u64) -> Self {
         let sum = |of: fn(&Run) -> u64| runs.iter().map(|run| of(run)).sum::<u64>();
-        let (keys, blocks) = (sum(|run| run.keys), sum(Run::blocks));
+        let keys = sum(|run| run.keys);
+        let blocks = sum(Run::blocks);
         let names = (blocks * BLOCK_BYTES as u64).saturating_sub(keys * ITEM_HASH_BYTES as u64);
         let rows = sum(|run| run.rows.blocks() * BLOCK_BYTES as u64 + run.rows.bytes());
         Self {
@@ -61,10 +62,8 @@ pub(crate) fn stale_runs(
     let mut stale = Vec::new();
     for run in runs {
         let hidden = run.hidden(erased)?.all();
-        let (mut cost, rows) = (
-            Cost::of_runs(std::slice::from_ref(run), hidden, reading_ids),
-            run.hidden_rows(erased)?,
-        );
+        let mut cost = Cost::of_runs(std::slice::from_ref(run), hidden, reading_ids);
+        let rows = run.hidden_rows(erased)?;
         cost.other_bytes -= rows.unwrap_or(0);
         let is_stale = hidden > 0 || rows.is_some() || run.shares_with_any(erased)?;
         stale.extend(is_stale.then(|| (cost, Arc::clone(run))));
@@ -75,7 +74,9 @@ pub(crate) fn stale_runs(
 
 /// The bytes needed beyond `free` to run all `steps` in order.
 fn lacking_bytes(free: u64, steps: &[Cost]) -> u64 {
-    let (mut written, mut room, mut lacking) = (0, free, 0);
+    let mut written = 0;
+    let mut room = free;
+    let mut lacking = 0;
     for step in steps {
         written += step.bytes_max();
         lacking = written.saturating_sub(room).max(lacking);

@@ -116,7 +116,8 @@ fn write_run(
 ) -> Result<Run, StoreError> {
     let events = store.committed.totals.sightings + store.committed.totals.voids;
     tracing::info!(events, "deriving the totals of events, once");
-    let (read, told) = (Cell::new(0), Cell::new(Instant::now()));
+    let read = Cell::new(0);
+    let told = Cell::new(Instant::now());
     let progress = |keys: usize| {
         read.set(read.get() + keys as u64);
         if told.get().elapsed() >= PROGRESS_EVERY {

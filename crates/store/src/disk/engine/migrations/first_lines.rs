@@ -115,10 +115,8 @@ pub(crate) fn derive(
         for number in store.manifest.next_number..next_number.get() {
             files.remove_if_there(&run::name(number))?;
         }
-        let (free, needed) = (
-            files.free_space()?.unwrap_or_default(),
-            needed_bytes(store)?,
-        );
+        let free = files.free_space()?.unwrap_or_default();
+        let needed = needed_bytes(store)?;
         // The estimate missed a quota, or dimensions that the legacy records shared.
         let needed = needed.max(free.saturating_add(needed / 2));
         return Err(no_space(&**files, ACTION, needed, free));
@@ -136,7 +134,8 @@ fn write_runs(
     store: &Recovered,
     former: &[Arc<Run>],
 ) -> Result<(Vec<Arc<Run>>, bool), StoreError> {
-    let (files, ids) = (config.files, store.committed.reading_ids());
+    let files = config.files;
+    let ids = store.committed.reading_ids();
     tracing::info!(readings = ids, "converting the readings, once");
     let (readings, has_provisional) = derive_lines(config, store)?;
     let mut writer = RunWriter::create(
@@ -167,9 +166,12 @@ fn write_runs(
 
 /// All records with their lines, and whether any version is provisional.
 fn derive_lines(config: &SpillConfig<'_>, store: &Recovered) -> Result<(Spill, bool), StoreError> {
-    let (erased, readings) = (store.committed.erased(), store.committed.reading_ids());
-    let (mut spill, mut has_provisional) = (Spill::default(), false);
-    let (mut read, mut told) = (0, Instant::now());
+    let erased = store.committed.erased();
+    let readings = store.committed.reading_ids();
+    let mut spill = Spill::default();
+    let mut has_provisional = false;
+    let mut read = 0;
+    let mut told = Instant::now();
     for records in store.version.records(erased) {
         for found in records?
             .into_iter()
@@ -177,7 +179,8 @@ fn derive_lines(config: &SpillConfig<'_>, store: &Recovered) -> Result<(Spill, b
         {
             read += 1;
             has_provisional = has_provisional || found.record.has_provisional();
-            let (id, horizon) = ((found.tenant, found.hash), store.committed.horizon());
+            let id = (found.tenant, found.hash);
+            let horizon = store.committed.horizon();
             let change = Change::new(id, Record::default(), found.record, horizon);
             spill.memory.apply(&change);
         }

@@ -92,7 +92,8 @@ fn write(
     let committed = CommittedState::default();
     let filters = Filters::new(options.filters_bytes_max());
     let empty = Recovered::without_journal(manifest, committed, Vec::new(), filters);
-    let (files, hold) = (Arc::clone(files), Weak::clone(hold));
+    let files = Arc::clone(files);
+    let hold = Weak::clone(hold);
     let shared = Shared::new(files, hold, *options, empty, Background::Threads)?;
     let mut ingest = IngestKeys::default();
     let converted = convert(&shared, former, &store, &mut ingest);

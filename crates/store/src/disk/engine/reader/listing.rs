@@ -56,7 +56,8 @@ impl ListedCommit {
     }
 
     fn with_readings(&self, range: &TenantRange) -> Result<Vec<TenantName>, StoreError> {
-        let (mut listed, mut rest) = (Vec::new(), range.clone());
+        let mut listed = Vec::new();
+        let mut rest = range.clone();
         while listed.len() < range.limit {
             let is_before = |name: &str| match GroupKind::try_of(name) {
                 Some(GroupKind::ReadingIds) => rest.begins_after(&name[1..]),
@@ -81,7 +82,8 @@ impl ListedCommit {
     }
 
     fn with_items(&self, range: &TenantRange) -> Result<Vec<TenantCount>, StoreError> {
-        let (mut listed, mut rest) = (Vec::new(), range.clone());
+        let mut listed = Vec::new();
+        let mut rest = range.clone();
         while listed.len() < range.limit {
             let is_in = |name: &GroupName| name.as_str().starts_with(&range.prefix);
             let mut page = self.groups(|name| rest.begins_after(name), is_in, rest.limit)?;

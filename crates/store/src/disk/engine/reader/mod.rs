@@ -150,7 +150,8 @@ impl StoreReader for DiskReader {
         committed: &RwLockReadGuard<'_, CommittedState>,
         asked: &AskedItems,
     ) -> PendingRead<Scan<FoundItems>> {
-        let (commit, asked) = (ScannedCommit::of(&self.shared, committed), asked.clone());
+        let commit = ScannedCommit::of(&self.shared, committed);
+        let asked = asked.clone();
         self.read(true, move |_| commit.look_up(asked))
     }
 
@@ -209,7 +210,8 @@ impl StoreReader for DiskReader {
         question: &MeterQuestion,
         may_continue: MayContinue,
     ) -> PendingRead<Scan<MeterAnswer>> {
-        let (shared, version) = (Arc::clone(&self.shared), self.shared.version());
+        let shared = Arc::clone(&self.shared);
+        let version = self.shared.version();
         let mut begun = Begun::new(question.clone(), committed);
         if committed.reading_ids() == 0 {
             return PendingRead::Known(Scan::Done(begun.blank()));
@@ -335,7 +337,8 @@ impl StoreReader for DiskReader {
 
     fn growth(&self, limit: usize) -> Growth {
         let sample = self.shared.growth.lock().clone();
-        let (mut growth, committed) = (sample.fastest(limit, Instant::now()), self.committed());
+        let mut growth = sample.fastest(limit, Instant::now());
+        let committed = self.committed();
         growth
             .tenants
             .retain(|growing| !committed.erased().hides(&growing.tenant));
@@ -350,9 +353,11 @@ impl DiskReader {
         if self.shared.lacks_ledger {
             return self.lacks_ledger();
         }
-        let (version, mut sums) = (self.shared.version(), NewIds::new(asked));
+        let version = self.shared.version();
+        let mut sums = NewIds::new(asked);
         sums.add_ledger(&version.memtable.read().ledger);
-        let (sightings, erased) = (committed.sightings(), Arc::clone(committed.erased()));
+        let sightings = committed.sightings();
+        let erased = Arc::clone(committed.erased());
         self.read(
             version.frozen.is_some() || !version.runs.is_empty(),
             move |_| {
@@ -393,7 +398,8 @@ impl DiskReader {
         if is_in_memory {
             return PendingRead::Known(true);
         }
-        let (group, hash) = (group.clone(), *hash);
+        let group = group.clone();
+        let hash = *hash;
         self.read_older(version, move |_, version| {
             let mut absent = vec![Key::new(TenantNumber(0), &hash)];
             let newest_first = version.runs.iter().rev().map(|run| &**run);
@@ -411,7 +417,8 @@ impl DiskReader {
     ) -> PendingRead<Vec<u64>> {
         // Not a copy: all readers would write to its reference count.
         let current = self.shared.version.read();
-        let (mut all, mut unknown) = (Vec::with_capacity(tenants.len()), Vec::new());
+        let mut all = Vec::with_capacity(tenants.len());
+        let mut unknown = Vec::new();
         {
             let memtable = current.memtable.read();
             let has_older = current.frozen.is_some() || !current.runs.is_empty();

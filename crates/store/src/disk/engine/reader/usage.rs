@@ -53,7 +53,8 @@ impl ScannedCommit {
         };
         Ok(if is_long {
             // The size is not estimated, so the scan waits for its turn and is never refused.
-            let (sightings, run) = (0, Box::new(run));
+            let sightings = 0;
+            let run = Box::new(run);
             Scan::Long { sightings, run }
         } else {
             Scan::Done(run(&AtomicBool::new(false))?.unwrap_or_default())

@@ -97,7 +97,8 @@ mod tests {
         const BYTES_MAX: usize = 1 << 20;
         for width in [8, 256] {
             let name = |number| GroupName::new(&format!("{number:0width$}")).expect("valid");
-            let (mut older, mut greatest) = (CountCache::new(BYTES_MAX), 0);
+            let mut older = CountCache::new(BYTES_MAX);
+            let mut greatest = 0;
             for number in 0..50_000 {
                 older.put(0, &name(number), 1);
                 assert_eq!(older.get(0, &name(number)), Some(1));

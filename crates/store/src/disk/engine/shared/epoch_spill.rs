@@ -40,7 +40,8 @@ impl Shared {
         committed: &CommittedState,
         number: u64,
     ) -> Result<Option<EpochSpill>, StoreError> {
-        let (position, live_max) = (committed.position(), self.options.live_epochs_max);
+        let position = committed.position();
+        let live_max = self.options.live_epochs_max;
         let live = position.live();
         if live.len() - live.with_holes().len() <= live_max
             || self.is_full()

@@ -273,7 +273,8 @@ impl Shared {
         write: impl FnOnce(u64, u64) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let old = self.manifest.lock().clone();
-        let (of_run, of_checkpoint) = (self.take_number()?, self.take_number()?);
+        let of_run = self.take_number()?;
+        let of_checkpoint = self.take_number()?;
         self.or_discard(&run::name(of_run), || {
             let name = checkpoint::name(of_checkpoint);
             let write = || self.or_discard(&name, || write(of_run, of_checkpoint));

@@ -234,7 +234,8 @@ impl DiskStore {
             "a freeze must not replace an unflushed memtable"
         );
         let ahead_bytes = self.shared.options.journal_ahead_bytes;
-        let (segment, base) = (self.journal.segment + 1, self.commit + 1);
+        let segment = self.journal.segment + 1;
+        let base = self.commit + 1;
         let of_spare = &self.shared.spare_bytes;
         let spare = Some(of_spare.swap(0, Ordering::AcqRel)).filter(|bytes| *bytes > 0);
         let next = Journal::create(&*self.shared.files, segment, base, ahead_bytes, spare);

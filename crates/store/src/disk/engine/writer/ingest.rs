@@ -120,10 +120,8 @@ impl DiskStore {
         let pushed = self.push_staged(&mut ingest);
         let posted = (self.staged.readings().iter()).map(|(group, _)| group.tenant().into());
         let changed = Changed::Only(posted.chain(self.staged.erased().iter().cloned()).collect());
-        let (position, complete) = (
-            std::mem::take(&mut self.staged_position),
-            self.staged.complete(),
-        );
+        let position = std::mem::take(&mut self.staged_position);
+        let complete = self.staged.complete();
         self.forget_staged();
         let done = pushed.and_then(|()| {
             // An ingest cannot make a store incomplete, so an ordinary commit does that first.
@@ -141,7 +139,8 @@ impl DiskStore {
 
     fn push_staged(&self, ingest: &mut IngestKeys) -> Result<(), StoreError> {
         self.shared.check_space()?;
-        let (version, keys) = (self.shared.version(), self.staged_keys.as_slice());
+        let version = self.shared.version();
+        let keys = self.staged_keys.as_slice();
         for keys in keys.chunk_by(|one, next| one.tenant() == next.tenant()) {
             let memtable = version.memtable.read();
             if let Some(group) = self.staged.name(keys[0].tenant(), &memtable.tenants) {
@@ -200,9 +199,11 @@ impl DiskStore {
         committed: &mut CommittedState,
     ) -> Result<Option<Run>, StoreError> {
         let mut stream = ingest.stream(&self.shared)?;
-        let (keys_max, sightings) = (ingest.keys_max(), ingest.sightings_min());
+        let keys_max = ingest.keys_max();
+        let sightings = ingest.sightings_min();
         let mut run = None;
-        let (mut buffer, mut hashes) = (KeyBuffer::default(), Vec::new());
+        let mut buffer = KeyBuffer::default();
+        let mut hashes = Vec::new();
         loop {
             buffer.clear();
             while buffer.keys.len() < KEYS_AT_ONCE

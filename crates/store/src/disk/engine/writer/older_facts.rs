@@ -27,7 +27,9 @@ impl DiskStore {
         let frozen = frozen.as_ref().map(|frozen| &frozen.ledger);
         self.dated.follow(&version.runs);
         let name = |number| self.staged.name(number, &memtable.tenants);
-        let (mut older, mut indexes, mut lookups) = (Vec::new(), Vec::new(), Vec::new());
+        let mut older = Vec::new();
+        let mut indexes = Vec::new();
+        let mut lookups = Vec::new();
         for (tenant, fact, keys) in facts(self.staged_keys.as_slice(), name) {
             let of_ids = self.staged.number(tenant.as_str(), &memtable.tenants);
             let is_new = |key: &Key, of: TenantNumber| self.staged_keys.contains(&key.with(of));
@@ -36,7 +38,8 @@ impl DiskStore {
                 frozen.and_then(|ledger| Some((ledger, ledger.number(tenant.as_str())?)));
             let first = indexes.len();
             for key in keys {
-                let (hash, mut stored) = (key.hash(), Earliest::NONE);
+                let hash = key.hash();
+                let mut stored = Earliest::NONE;
                 // An id's value in a newer memtable is less than all its older values.
                 if of_ids.is_some_and(|of| is_new(key, of))
                     || recent.is_some_and(|of| memtable.ledger.earliest(of, &hash).is_some())

@@ -45,7 +45,8 @@ impl DiskStore {
             freed_bytes: self.journal.position() + frozen_bytes,
         }];
         let committed = &unflushed.image.committed;
-        let (erased, reading_ids) = (committed.erased(), committed.reading_ids());
+        let erased = committed.erased();
+        let reading_ids = committed.reading_ids();
         let stale = stale_runs(&shared.version().runs, erased, reading_ids)?;
         steps.extend(stale.into_iter().map(|(cost, _)| cost));
         match shared.in_purge_space(&steps, || self.replace_journal(&unflushed)) {
@@ -59,7 +60,8 @@ impl DiskStore {
     /// Frees the unused end of the segment, which is most of it after it was recycled. Returns
     /// whether it did.
     fn trim_journal(&mut self) -> Result<bool, StoreError> {
-        let (shared, journal) = (&self.shared, &mut self.journal);
+        let shared = &self.shared;
+        let journal = &mut self.journal;
         if journal.disk_bytes() <= journal.position() + shared.options.journal_ahead_bytes {
             return Ok(false);
         }
@@ -98,11 +100,13 @@ impl DiskStore {
         of_run: u64,
         of_checkpoint: u64,
     ) -> Result<(), StoreError> {
-        let (shared, segment) = (&self.shared, self.journal.segment + 1);
+        let shared = &self.shared;
+        let segment = self.journal.segment + 1;
         let run = unflushed.write_run(Arc::clone(&shared.files), of_run, &shared.filters)?;
         let (bytes, spill) = shared.write_checkpoint(&unflushed.image, of_checkpoint)?;
         let ahead_bytes = shared.options.journal_ahead_bytes;
-        let (files, base) = (&*shared.files, self.commit + 1);
+        let files = &*shared.files;
+        let base = self.commit + 1;
         let mut next = Journal::create(files, segment, base, ahead_bytes.min(PAGE_BYTES), None)?;
         next.ahead_bytes = ahead_bytes;
         let changed = shared.change_manifest(|next| {

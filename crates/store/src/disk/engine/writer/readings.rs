@@ -27,9 +27,11 @@ impl DiskStore {
         let facts = Facts::new(
             kept.flat_map(|group| group.hashes.iter().map(|hash| (&group.tenant, *hash))),
         );
-        let (version, mut outcome) = (self.shared.version(), Outcome::default());
+        let version = self.shared.version();
+        let mut outcome = Outcome::default();
         outcome.horizon = (self.staged.horizon()).max(self.shared.committed.read().horizon());
-        let (mut lookup, horizon) = (RecordLookup::new(&version.runs), outcome.horizon);
+        let mut lookup = RecordLookup::new(&version.runs);
+        let horizon = outcome.horizon;
         self.staged_readings.begin_insert(groups.len());
         outcome.changing.reserve(groups.len());
         let ids = facts

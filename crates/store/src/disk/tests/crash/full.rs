@@ -102,7 +102,8 @@ fn a_crash_after_a_commit_without_room_does_not_bring_it_back() {
     for at in 1..=operations_of(3) {
         let crash_at = at + 1 + Random(at).below(60);
         let mut world = World::new(3);
-        let (full, crash) = ((some_fullness(at), at), (Fault::Crash, crash_at));
+        let full = (some_fullness(at), at);
+        let crash = (Fault::Crash, crash_at);
         world.top.inject_both(Some(full), Some(crash));
         world.live(40);
         world.random = Random(at);

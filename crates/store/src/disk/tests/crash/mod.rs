@@ -109,7 +109,8 @@ impl World {
             let part = committed.position().live().get(epoch);
             part.map_or(0, |part| part.sequences.prefix())
         };
-        let (commits, ingests) = (prefix(Epoch(1)), prefix(INGESTS));
+        let commits = prefix(Epoch(1));
+        let ingests = prefix(INGESTS);
         if let Some(in_doubt) = self.in_doubt.take()
             && (in_doubt.commits, in_doubt.ingests) == (commits, ingests)
         {

@@ -50,7 +50,8 @@ impl Full {
     /// Posts `changes` of any ids until the store is full. Others take all space at the id `at`.
     fn of(at: u32, changes: impl Fn(Range<u32>) -> Vec<Change>) -> Self {
         let files = SimFiles::new();
-        let (mut store, mut model) = (open_complete(&files), Model::default());
+        let mut store = open_complete(&files);
+        let mut model = Model::default();
         'posting: for id in ITS_IDS.step_by(100) {
             if id >= at {
                 files.leave_space(0, false);
@@ -85,7 +86,8 @@ impl Full {
     /// A flush of keys of `tenant` waits for space, and the reserve is gone.
     fn with_waiting_flush(tenant: usize, flushes: u32) -> Self {
         let files = SimFiles::new();
-        let (mut store, mut model) = (open_complete(&files), Model::default());
+        let mut store = open_complete(&files);
+        let mut model = Model::default();
         let first = if tenant == GONE { 500 } else { 10_000 };
         model.commit(&mut store, &[Post(GONE, 500..510), Void(2, 0..3)]);
         for quarter in 0..=flushes {
@@ -233,7 +235,8 @@ fn a_purge_that_lacks_space_names_bytes_that_are_enough() {
 
 #[test]
 fn a_purge_waits_for_the_space_of_runs_that_a_reader_still_uses() {
-    let (files, mut model) = (SimFiles::new(), Model::default());
+    let files = SimFiles::new();
+    let mut model = Model::default();
     let mut store = open(&files);
     for (gone, kept) in [(500..8_000, 0..9), (8_000..9_000, 10_000..15_000)] {
         let changes = [Post(GONE, gone), Post(2, kept)];
@@ -341,7 +344,8 @@ fn back_up(store: &mut DiskStore, to: &std::path::Path) -> BackupSummary {
 #[test]
 fn backups_of_a_full_store_have_every_commit_and_continue_each_other() {
     for make in Full::each() {
-        let (mut full, to) = (make(), tempfile::tempdir().expect("made"));
+        let mut full = make();
+        let to = tempfile::tempdir().expect("made");
         prepare_backups(&mut full);
         for step in 0..5 {
             match step {

@@ -137,7 +137,8 @@ pub(super) fn check_usage(model: &Model, store: &impl Subject, sizes: Sizes) {
         .iter()
         .zip(scan(Measure::Distinct, UsageKind::Cohorts))
     {
-        let (early, late) = (from..middle, middle..to);
+        let early = from..middle;
+        let late = middle..to;
         let expected = [(&early, &early), (&early, &late), (&late, &late)].map(|(new, seen)| {
             let is_in = |times: &&BTreeSet<u32>| {
                 times.first().is_some_and(|time| new.contains(time))
@@ -213,13 +214,11 @@ fn run(mut store: impl Subject, files: &mut SimFiles, steps: &[Step], sizes: Siz
 }
 
 fn run_both(steps: &[Step], memory_bytes_max: usize, sizes: Sizes) {
-    let (mut files, options) = (
-        SimFiles::new(),
-        DiskOptions {
-            memory_bytes_max,
-            ..sample::options()
-        },
-    );
+    let mut files = SimFiles::new();
+    let options = DiskOptions {
+        memory_bytes_max,
+        ..sample::options()
+    };
     run(MemoryStore::default(), &mut files, steps, sizes);
     run(open_with(&files, options), &mut files, steps, sizes);
 }
@@ -264,7 +263,8 @@ fn a_mark_in_a_recovered_flush_is_in_the_totals_of_its_checkpoint() {
 
 #[test]
 fn a_page_crosses_thousands_of_tenants_that_are_taken_back() {
-    let (mut store, mut kept) = (open(&SimFiles::new()), Vec::new());
+    let mut store = open(&SimFiles::new());
+    let mut kept = Vec::new();
     for number in 0..3_000 {
         let name = TenantName::new(&format!("{number:04}")).expect("valid");
         let mut insert =

@@ -23,7 +23,8 @@ fn check(model: &Model, store: &DiskStore) {
 
 /// A store without a ledger, with events in runs and in its journal.
 fn without_ledger() -> (SimFiles, Model) {
-    let (files, mut model) = (SimFiles::new(), Model::default());
+    let files = SimFiles::new();
+    let mut model = Model::default();
     let mut store = open(&files);
     model.commit(
         &mut store,
@@ -101,7 +102,8 @@ fn without_space_the_first_derivation_says_what_it_needs_and_changes_nothing() {
 
 #[test]
 fn a_commit_without_space_leaves_no_rows() {
-    let (files, mut model) = (SimFiles::new(), Model::default());
+    let files = SimFiles::new();
+    let mut model = Model::default();
     let mut store = open(&files);
     model.commit(&mut store, &[Event(1, 0..9, 3)]);
     files.leave_space(0, true);
@@ -113,7 +115,8 @@ fn a_commit_without_space_leaves_no_rows() {
 
 #[test]
 fn an_id_moves_from_whichever_run_has_its_least_value() {
-    let (files, mut model) = (SimFiles::new(), Model::default());
+    let files = SimFiles::new();
+    let mut model = Model::default();
     // The run with the key knows least, so its filter leads to the wrong row first.
     for change in [
         Post(1, 0..9),
@@ -157,7 +160,8 @@ fn returning_ids_are_spared_a_look_up_only_if_their_events_change_nothing() {
         (with(Post(1, 200..201)), vec![Event(1, 0..201, 3)]),
         (with(Event(1, 200..201, 9)), vec![Event(1, 0..201, 3)]),
     ] {
-        let (files, mut model) = (SimFiles::new(), Model::default());
+        let files = SimFiles::new();
+        let mut model = Model::default();
         let mut store = open_with(&files, roomy);
         model.commit(&mut store, &flushed);
         flush(&mut store);
@@ -202,7 +206,8 @@ fn a_purge_removes_rows_from_a_run_without_keys() {
 fn a_wrong_row_of_either_kind_is_found() {
     let wrong = [Row::Total(quarter(2), 1), Row::Id(hash(0), Earliest::VOID)];
     for row in wrong {
-        let (files, mut model) = (SimFiles::new(), Model::default());
+        let files = SimFiles::new();
+        let mut model = Model::default();
         let mut store = open(&files);
         model.commit(&mut store, &[Event(1, 0..9, 3)]);
         let all = Arc::clone(&store.shared.files);
@@ -218,7 +223,8 @@ fn a_wrong_row_of_either_kind_is_found() {
 
 #[test]
 fn a_scan_that_cannot_sort_on_a_full_disk_is_right_and_no_failure() {
-    let (files, mut model) = (SimFiles::new(), Model::default());
+    let files = SimFiles::new();
+    let mut model = Model::default();
     let mut store = open(&files);
     model.commit(
         &mut store,

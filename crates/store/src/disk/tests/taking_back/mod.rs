@@ -169,7 +169,8 @@ impl Model {
             sum(|tenant| tenant.voids.len()),
             sum(|tenant| tenant.ids.values().map(BTreeSet::len).sum()),
         ];
-        let (found, state) = (recount(reader).expect("read"), reader.committed());
+        let found = recount(reader).expect("read");
+        let state = reader.committed();
         assert_eq!(
             [
                 state.tenants(),

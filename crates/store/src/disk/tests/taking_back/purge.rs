@@ -15,7 +15,8 @@ pub(super) const ITS_IDS: Range<u32> = 500..9_000;
 
 /// A store whose erased tenant has keys in runs, in the journal and in the spare segment.
 fn with_erased(files: &SimFiles) -> (DiskStore, Model) {
-    let (mut store, mut model) = (open(files), Model::default());
+    let mut store = open(files);
+    let mut model = Model::default();
     for changes in [
         [Post(GONE, 500..600), Event(2, 0..30, 1)],
         [Event(GONE, 600..650, 1), Void(GONE, 500..510)],
@@ -84,7 +85,8 @@ fn a_purge_leaves_no_hash_however_often_segments_were_recycled() {
 
 #[test]
 fn a_purge_needs_space_only_for_what_stays_and_frees_the_rest() {
-    let (files, mut model) = (SimFiles::new(), Model::default());
+    let files = SimFiles::new();
+    let mut model = Model::default();
     let mut store = open(&files);
     let changes = [Event(GONE, ITS_IDS, 1), Post(2, 0..9)];
     begin_ingest(&mut store, &changes);
@@ -95,7 +97,8 @@ fn a_purge_needs_space_only_for_what_stays_and_frees_the_rest() {
             .map(|(_, bytes)| bytes.len())
             .sum::<usize>()
     };
-    let (before, its_bytes) = (used(), 2 * ITS_IDS.len() * ITEM_HASH_BYTES);
+    let before = used();
+    let its_bytes = 2 * ITS_IDS.len() * ITEM_HASH_BYTES;
     files.leave_space(its_bytes as u64 / 2, false);
     store.purge(None).expect("begun");
     assert_eq!(store.full(), None, "commits go on");
@@ -126,7 +129,8 @@ fn interrupted(reopen: Option<&TenantName>, fault: Option<(Fault, u64)>) -> u64 
     files.inject(fault);
     let is_done = store.purge(reopen).and_then(|()| store.settle()).is_ok()
         && store.reader().purge_progress() == PurgeProgress::default();
-    let (operations, was_erased) = (files.operations() - began, is_erased(&store));
+    let operations = files.operations() - began;
+    let was_erased = is_erased(&store);
     assert!(!is_done || was_erased == reopen.is_none(), "{fault:?}");
     if let Some((Fault::Full(_), _)) = fault {
         store.check().expect("a full disk poisons nothing");
@@ -164,7 +168,8 @@ fn a_purge_runs_until_the_last_reader_of_its_inputs_has_ended() {
 #[test]
 fn a_purge_waits_for_an_ingest_that_has_keys_from_before_the_mark() {
     for is_finished in [false, true] {
-        let (files, mut model) = (SimFiles::new(), Model::default());
+        let files = SimFiles::new();
+        let mut model = Model::default();
         let mut store = open(&files);
         let changes = [Post(GONE, ITS_IDS), Post(2, 0..9)];
         begin_ingest(&mut store, &changes);
@@ -216,7 +221,8 @@ fn a_reopening_within_a_batch_does_not_make_an_item_of_a_void() {
 #[test]
 fn a_compaction_drops_keys_only_once_their_mark_is_in_a_run() {
     for (is_flushed, keys) in [(false, 40), (true, 1)] {
-        let (mut store, mut model) = (open(&SimFiles::new()), Model::default());
+        let mut store = open(&SimFiles::new());
+        let mut model = Model::default();
         for run in 0..4 {
             let changes = [Post(GONE, 10 * run..10 * run + 10)];
             begin_ingest(&mut store, &changes);
@@ -235,7 +241,8 @@ fn a_compaction_drops_keys_only_once_their_mark_is_in_a_run() {
 
 #[test]
 fn commits_and_snapshots_stay_whole_beside_reopenings_on_other_threads() {
-    let (files, mut model) = (SimFiles::new(), Model::default());
+    let files = SimFiles::new();
+    let mut model = Model::default();
     let mut store = sample::open(&files).expect("opened");
     let reader = store.reader();
     let writer = std::thread::spawn(move || {

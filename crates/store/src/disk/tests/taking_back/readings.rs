@@ -100,10 +100,8 @@ fn reading(revision: u64, values: &[(&str, i64)]) -> Option<Reading> {
 fn groups(posts: &[Post]) -> Vec<TenantItems> {
     let mut groups = Vec::new();
     for (at, ids, reading) in posts {
-        let (version, has_id) = (
-            version(reading.as_ref()),
-            reading.iter().any(|reading| reading.has_id),
-        );
+        let version = version(reading.as_ref());
+        let has_id = reading.iter().any(|reading| reading.has_id);
         for id in ids.clone() {
             let text = has_id.then(|| id.to_string());
             let group = GroupName::of_reading(tenant(*at).tenant(), &version, text.as_deref());
@@ -343,7 +341,8 @@ impl Known {
                 limit: [1, 7, 500][turn % 3] * self.page_min(),
                 bytes_max: usize::MAX,
             };
-            let (expected, mut listed) = (self.list(&asked), Vec::new());
+            let expected = self.list(&asked);
+            let mut listed = Vec::new();
             while listed.is_empty() || asked.after.is_some() {
                 let mut page = ask(stores, &MeterQuestion::List(Box::new(asked.clone()))).list;
                 page.truncate(asked.limit);
@@ -469,7 +468,8 @@ impl Known {
         for (at, id, reading, _) in self.counting("a").into_iter().step_by(17) {
             let found = ask(stores, &MeterQuestion::Versions(tenant(at), hash(id)));
             let counts = found.versions.counting().find(|(meter, _)| *meter == "a");
-            let (counts, posted) = (counts.map(|counting| counting.1), version(Some(reading)));
+            let counts = counts.map(|counting| counting.1);
+            let posted = version(Some(reading));
             let only_a = |version: &Version| version.only_in(|meter| meter == "a");
             if reading.time_ms < self.horizon.ms() && reading.stage() == Stage::Estimate {
                 assert_eq!(counts, None);
@@ -702,7 +702,8 @@ fn expire_amid(known: &mut Known, store: &mut impl Store, before_ms: u64, posts:
 
 fn divided(store: &impl StoreReader) -> [DiskStore; 2] {
     [0, 1].map(|half| {
-        let (mut part, snapshot) = (open(&SimFiles::new()), store.snapshot().expect("read"));
+        let mut part = open(&SimFiles::new());
+        let snapshot = store.snapshot().expect("read");
         part.begin_ingest().expect("begun");
         for group in snapshot.items.chain(snapshot.readings) {
             let mut group = group.expect("read");
@@ -787,7 +788,8 @@ proptest! {
         steps in prop::collection::vec(step(), 10..36),
         memory_kib in prop_oneof![Just(8_usize), Just(512)],
     ) {
-        let (mut files, memory_bytes_max) = (SimFiles::new(), memory_kib << 10);
+        let mut files = SimFiles::new();
+        let memory_bytes_max = memory_kib << 10;
         run(MemoryStore::default(), &mut files, &steps);
         let options = DiskOptions { memory_bytes_max, ..sample::options() };
         run(open_with(&files, options), &mut files, &steps);
@@ -798,7 +800,8 @@ proptest! {
         steps in prop::collection::vec(expiring_step(), 10..30),
         memory_kib in prop_oneof![Just(8_usize), Just(512)],
     ) {
-        let (mut files, memory_bytes_max) = (SimFiles::new(), memory_kib << 10);
+        let mut files = SimFiles::new();
+        let memory_bytes_max = memory_kib << 10;
         run(MemoryStore::default(), &mut files, &steps);
         let options = DiskOptions { memory_bytes_max, ..sample::options() };
         run(open_with(&files, options), &mut files, &steps);
@@ -814,16 +817,15 @@ fn a_fault_at_every_operation_of_a_correction_leaves_it_whole_or_undone() {
 }
 
 fn correct_with_faults(memory_bytes_max: usize, journaled: u64) {
-    let (first, later) = (
-        [(1, 0..9, reading(0, &[("a", 7), ("b", 1)]))],
-        [(1, 3..20, reading(1, &[("a", 5)])), (1, 0..1, None)],
-    );
+    let first = [(1, 0..9, reading(0, &[("a", 7), ("b", 1)]))];
+    let later = [(1, 3..20, reading(1, &[("a", 5)])), (1, 0..1, None)];
     let options = DiskOptions {
         memory_bytes_max,
         ..sample::options()
     };
     let attempt = |fault| {
-        let (files, mut known) = (SimFiles::new(), Known::default());
+        let files = SimFiles::new();
+        let mut known = Known::default();
         let mut store = open_with(&files, options);
         known.commit(&mut store, &first);
         let began = files.operations();
@@ -857,7 +859,8 @@ fn correct_with_faults(memory_bytes_max: usize, journaled: u64) {
 
 #[test]
 fn an_id_with_thousands_of_meters_spans_blocks_and_is_voided_in_all() {
-    let (mut files, mut known) = (SimFiles::new(), Known::default());
+    let mut files = SimFiles::new();
+    let mut known = Known::default();
     let mut store = open(&files);
     let posts = (0..4_000).map(|at| (1, 0..2, reading(0, &[(&format!("meter {at}"), 4)])));
     for posts in Vec::from_iter(posts).chunks(1_000) {
@@ -915,7 +918,8 @@ fn many(at: usize, ids: Range<u32>, revision: u64) -> Vec<Post> {
 
 #[test]
 fn summaries_and_many_chunks_answer_as_the_model_does() {
-    let (files, mut known) = (SimFiles::new(), Known::default());
+    let files = SimFiles::new();
+    let mut known = Known::default();
     let options = roomy_options();
     let mut store = open_with(&files, options);
     let rounds = [
@@ -955,7 +959,8 @@ fn summaries_and_many_chunks_answer_as_the_model_does() {
 #[test]
 fn a_repeated_total_needs_no_disk_while_posts_fill_the_memtable() {
     let options = roomy_options();
-    let (mut store, mut known) = (open_with(&SimFiles::new(), options), Known::default());
+    let mut store = open_with(&SimFiles::new(), options);
+    let mut known = Known::default();
     known.commit(&mut store, &many(1, 0..600, 0));
     store.checkpoint().expect("frozen");
     store.rest();
@@ -971,10 +976,8 @@ fn a_repeated_total_needs_no_disk_while_posts_fill_the_memtable() {
                 ..total_between(0, 9 * QUARTER_MS)
             };
             known.check_twice(&[store.reader()], &asked);
-            let (version, mut begun) = (
-                store.shared.version(),
-                Begun::new(asked.into(), &store.reader().committed()),
-            );
+            let version = store.shared.version();
+            let mut begun = Begun::new(asked.into(), &store.reader().committed());
             begun.add(&version.memtable.read().meters);
             let scanned = begun.finish(&version.runs, &|_| false).expect("read");
             begun.snapshot_totals(&store.shared.totals);
@@ -1008,7 +1011,8 @@ fn corrections_out_of_time_order_are_not_read_again_for_each_window() {
         memory_bytes_max: 16 << 20,
         ..sample::options()
     };
-    let (mut store, mut known) = (open_with(&SimFiles::new(), options), Known::default());
+    let mut store = open_with(&SimFiles::new(), options);
+    let mut known = Known::default();
     for revision in 0..2 {
         known.commit(&mut store, &many(1, 0..2_048, revision));
     }
@@ -1026,10 +1030,12 @@ fn corrections_out_of_time_order_are_not_read_again_for_each_window() {
 
 #[test]
 fn a_wrong_shape_line_or_summary_is_found() {
-    let (version, mut buffer) = (version(reading(0, &[("a", 7)]).as_ref()), Vec::new());
+    let version = version(reading(0, &[("a", 7)]).as_ref());
+    let mut buffer = Vec::new();
     let line = ChunkRow::new(hash(0), "0", &version, &mut buffer);
     let stored = |kind, rows: &[ChunkRow<'_>]| {
-        let (mut chunk, mut summary) = (Chunk::default(), Summary::with_digests());
+        let mut chunk = Chunk::default();
+        let mut summary = Summary::with_digests();
         rows.iter().for_each(|row| chunk.push(row));
         if kind == Kind::Summary {
             summary.add(&std::mem::take(&mut chunk).split());
@@ -1097,7 +1103,8 @@ fn after_the_loss_of_any_block_posting_again_gives_the_right_sums() {
     ];
     let mut warned = 0;
     for block in 1.. {
-        let (files, mut known) = (SimFiles::new(), Known::default());
+        let files = SimFiles::new();
+        let mut known = Known::default();
         let mut store = open(&files);
         known.commit(&mut store, &posts);
         store
@@ -1168,7 +1175,8 @@ fn with_replaced_secrets(files: &SimFiles) -> (DiskStore, Known) {
         memory_bytes_max: 512 << 10,
         ..sample::options()
     };
-    let (mut store, mut known) = (open_with(files, options), Known::default());
+    let mut store = open_with(files, options);
+    let mut known = Known::default();
     known.commit(&mut store, &[secret(false)]);
     store
         .checkpoint()
@@ -1245,7 +1253,8 @@ fn a_fault_at_every_operation_of_an_expiry_bills_no_retry_and_a_repeat_removes_t
     };
     let purge = |store: &mut DiskStore| store.purge_readings().and_then(|()| store.settle());
     let attempt = |fault| {
-        let (files, mut known) = (SimFiles::new(), Known::default());
+        let files = SimFiles::new();
+        let mut known = Known::default();
         let mut store = open(&files);
         known.commit(
             &mut store,
@@ -1291,7 +1300,8 @@ fn a_fault_at_every_operation_of_an_expiry_bills_no_retry_and_a_repeat_removes_t
 
 #[test]
 fn a_tenant_with_one_reading_takes_little_memory_also_after_a_replay() {
-    let (files, version) = (SimFiles::new(), version(reading(0, &[("a", 7)]).as_ref()));
+    let files = SimFiles::new();
+    let version = version(reading(0, &[("a", 7)]).as_ref());
     let mut store = open_with(&files, roomy_options());
     for number in 0..100 {
         let tenant = TenantName::new(&format!("user-{number}")).expect("valid");
@@ -1312,7 +1322,8 @@ fn a_tenant_with_one_reading_takes_little_memory_also_after_a_replay() {
 
 #[test]
 fn readings_are_corrected_in_full_and_open_chunks_of_their_memtable() {
-    let (files, mut known) = (SimFiles::new(), Known::default());
+    let files = SimFiles::new();
+    let mut known = Known::default();
     let mut store = open_with(&files, roomy_options());
     for posts in [
         many(1, 0..600, 0),
@@ -1341,10 +1352,8 @@ fn roomy_options() -> DiskOptions {
 
 #[test]
 fn a_store_of_readings_merges_eight_runs_at_a_time() {
-    let (mut store, mut known) = (
-        open_with(&SimFiles::new(), roomy_options()),
-        Known::default(),
-    );
+    let mut store = open_with(&SimFiles::new(), roomy_options());
+    let mut known = Known::default();
     let unnamed = reading(0, &[("a", 7)]).map(|reading| Reading {
         has_id: false,
         ..reading

@@ -14,7 +14,8 @@ use headcount_model::Partition;
 
 #[test]
 fn an_intact_store_keeps_its_voids_and_marks_and_hidden_keys_need_no_ids() {
-    let (files, mut model) = (SimFiles::new(), Model::default());
+    let files = SimFiles::new();
+    let mut model = Model::default();
     let mut store = open(&files);
     for at in [1, 3] {
         store
@@ -50,7 +51,8 @@ fn lost_voids_and_marks_are_reported_and_ids_are_restored_from_voids() {
         (2, "voids among"),
         (3, " items, of"),
     ] {
-        let (files, changes) = (SimFiles::new(), [Erase(0), Void(1, 0..900)]);
+        let files = SimFiles::new();
+        let changes = [Erase(0), Void(1, 0..900)];
         let mut store = open(&files);
         begin_ingest(&mut store, &changes);
         Model::default().finish_ingest(&mut store, &changes);
@@ -63,7 +65,8 @@ fn lost_voids_and_marks_are_reported_and_ids_are_restored_from_voids() {
             "{told}"
         );
         let (salvaged, store) = salvage(&files);
-        let (is_back, reader) = (block < 3, store.reader());
+        let is_back = block < 3;
+        let reader = store.reader();
         assert!(salvaged.has_taken_back);
         assert_eq!(salvaged.items_lost > salvaged.items_restored, is_back);
         assert_eq!(reader.count(&tenant(1)).expect("read") > 0, is_back);
@@ -74,7 +77,8 @@ fn lost_voids_and_marks_are_reported_and_ids_are_restored_from_voids() {
 #[test]
 fn the_first_void_or_mark_is_in_the_manifest() {
     for change in [Void(1, 0..1), Erase(1)] {
-        let (files, mut model) = (SimFiles::new(), Model::default());
+        let files = SimFiles::new();
+        let mut model = Model::default();
         let mut store = open(&files);
         for (change, expected) in [
             (Post(1, 0..1), (2, false)),

@@ -154,11 +154,14 @@ impl Calendar {
 
     /// Reads a limit as a spend does. Returns whether that scanned the limit's period.
     fn scans(&self, customer: &Customer, limit: &Limit) -> bool {
-        let (tenant, bounds) = (name(customer.number), limit.bounds(self.now_ms));
+        let tenant = name(customer.number);
+        let bounds = limit.bounds(self.now_ms);
         let filter = [("user".to_owned(), ["0".to_owned()].into())].into();
-        let (meter, bounds_ms) = (limit.meter.to_owned(), [bounds.start, bounds.end]);
+        let meter = limit.meter.to_owned();
+        let bounds_ms = [bounds.start, bounds.end];
         let scope = Scope::new(meter, LimitMeasure::Sum, bounds_ms, filter);
-        let (cache, request) = (&self.cache, Request::of_scope(&scope));
+        let cache = &self.cache;
+        let request = Request::of_scope(&scope);
         let requests = [(0, request.clone())];
         let snapshot = (cache.snapshots(&tenant, Horizon::NONE, requests, Seeding::AtOnce)).pop();
         let has_table = snapshot.as_ref().is_some_and(|it| it.table.is_some());
@@ -188,10 +191,12 @@ impl Calendar {
 
     /// Tenants that try one limit, and leave.
     fn let_strangers_pass(&mut self) {
-        let (limits, users) = (self.draw_limits("calls"), self.one_of(&[1, 30]));
+        let limits = self.draw_limits("calls");
+        let users = self.one_of(&[1, 30]);
         for _ in 0..CACHE_BYTES / 600 {
             self.strangers += 1;
-            let (number, limits) = (self.strangers, limits[..1].to_vec());
+            let number = self.strangers;
+            let limits = limits[..1].to_vec();
             let stranger = Customer {
                 number,
                 users,
@@ -226,7 +231,8 @@ impl Calendar {
     fn draw_customers_that_fit(&mut self) -> Vec<Customer> {
         let mut fitting = BTreeMap::new();
         while fitting.is_empty() || self.random.below(2) == 0 {
-            let (customer, mut all) = (self.draw_customer(), fitting.clone());
+            let customer = self.draw_customer();
+            let mut all = fitting.clone();
             all.insert(customer.number, customer);
             if all.values().map(Customer::bytes_in_use).sum::<usize>() <= CACHE_BYTES / 2 {
                 fitting = all;
@@ -241,7 +247,8 @@ impl Calendar {
         // A window that lands on an abandoned period to the millisecond looks like its return.
         self.now_ms += 1;
         let (pause_minutes, spends) = self.one_of(&[(10, 3), (15, 1), (120, 1), (20 * 60, 60)]);
-        let (rounds, pause_ms) = (2 * WARM_UP_READS / spends, pause_minutes * MINUTE_MS);
+        let rounds = 2 * WARM_UP_READS / spends;
+        let pause_ms = pause_minutes * MINUTE_MS;
         // By tenant, how often each limit was read since a period last began.
         let mut reads = vec![0; customers.len()];
         for round in 0..rounds {

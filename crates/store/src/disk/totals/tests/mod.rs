@@ -60,7 +60,8 @@ fn table_of(users: u32) -> Table {
 fn new_users(tenant: u64, users: Range<u32>, time_ms: u64) -> Vec<StagedChange> {
     let change = |user: u32| {
         let user = format!("new-{user}");
-        let (amounts, dimensions) = (&mut [("calls", 1.into())], &mut [("user", user.as_str())]);
+        let amounts = &mut [("calls", 1.into())];
+        let dimensions = &mut [("user", user.as_str())];
         let version = Version::new((0, time_ms), amounts, dimensions).expect("valid");
         let first = FirstVersion {
             hash: ItemHash::of_id(&user),
@@ -153,7 +154,8 @@ impl Cache {
 #[test]
 fn in_a_year_each_period_of_a_limit_is_scanned_once() {
     for seed in 0..2 {
-        let (mut cache, mut random) = (Cache::new(1 << 20), Random(seed));
+        let mut cache = Cache::new(1 << 20);
+        let mut random = Random(seed);
         let mut scans = BTreeMap::<_, usize>::new();
         for now_ms in (0..365 * 24).map(|hour| hour * HOUR_MS) {
             for tenant in 0..4 {

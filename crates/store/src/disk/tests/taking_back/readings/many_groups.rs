@@ -45,7 +45,8 @@ fn page_on(
     asked: &MeterPageQuery,
     uses_cache: bool,
 ) -> (MeterPage, u64) {
-    let (version, rows) = (store.shared.version(), AtomicU64::new(0));
+    let version = store.shared.version();
+    let rows = AtomicU64::new(0);
     let mut begun = Begun::new(asked.clone().into(), &store.reader().committed());
     if uses_cache {
         begun.snapshot_totals(&store.shared.totals);
@@ -79,10 +80,8 @@ fn settle(store: &mut DiskStore) {
 #[test]
 fn a_page_reads_each_line_a_few_times_however_many_groups_are_cancelled() {
     const USERS: u32 = 1_000;
-    let (mut store, mut known) = (
-        open_with(&SimFiles::new(), roomy_options()),
-        Known::default(),
-    );
+    let mut store = open_with(&SimFiles::new(), roomy_options());
+    let mut known = Known::default();
     let posts = (0..USERS).map(|id| of_user(id, 0, &format!("a{id}")));
     known.commit(&mut store, &Vec::from_iter(posts));
     settle(&mut store);
@@ -112,10 +111,8 @@ fn a_page_reads_each_line_a_few_times_however_many_groups_are_cancelled() {
 #[test]
 fn a_ranking_with_buckets_has_its_winners_on_one_page_after_a_few_scans() {
     const USERS: u32 = 2_000;
-    let (mut store, mut known) = (
-        open_with(&SimFiles::new(), roomy_options()),
-        Known::default(),
-    );
+    let mut store = open_with(&SimFiles::new(), roomy_options());
+    let mut known = Known::default();
     let posts = (0..USERS + 500).map(|id| of_user(id, 0, &format!("u{}", id % USERS)));
     known.commit(&mut store, &Vec::from_iter(posts));
     settle(&mut store);
@@ -168,7 +165,8 @@ fn store_of_users(users: u32, memory_bytes_max: usize) -> (DiskStore, Known) {
         memory_bytes_max,
         ..roomy_options()
     };
-    let (mut store, mut known) = (open_with(&SimFiles::new(), options), Known::default());
+    let mut store = open_with(&SimFiles::new(), options);
+    let mut known = Known::default();
     known.commit(&mut store, &in_sequence(0..4_000, 0, users));
     settle(&mut store);
     known.commit(&mut store, &in_sequence(4_000..4_600, 0, users));
@@ -325,10 +323,8 @@ fn the_counts_of_a_whole_store_equal_those_of_its_values() {
 
 #[test]
 fn only_a_long_scan_holds_more_values_or_totals_than_its_page_may() {
-    let (mut store, mut known) = (
-        open_with(&SimFiles::new(), roomy_options()),
-        Known::default(),
-    );
+    let mut store = open_with(&SimFiles::new(), roomy_options());
+    let mut known = Known::default();
     known.commit(&mut store, &in_sequence(0..900, 0, 900));
     let counting = |members_max| MeterPageQuery {
         distinct: Some(DistinctOf {

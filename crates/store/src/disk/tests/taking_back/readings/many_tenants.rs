@@ -13,7 +13,8 @@ fn numbered(number: u32) -> TenantName {
 /// Commits the readings of tenants, each with its id.
 fn commit(store: &mut DiskStore, readings: impl Iterator<Item = (u32, u32, Option<Reading>)>) {
     for (tenant, id, reading) in readings {
-        let (version, text) = (version(reading.as_ref()), id.to_string());
+        let version = version(reading.as_ref());
+        let text = id.to_string();
         let group = GroupName::of_reading(numbered(tenant).tenant(), &version, Some(&text));
         for group in [group.ids(), group] {
             store.insert(&group, &[hash(id)]).expect("inserted");
@@ -57,7 +58,8 @@ proptest! {
         }
         let measures = Aggregate::ALL.iter().filter(|it| **it != Aggregate::Distinct);
         for (turn, aggregate) in (turn..).step_by(5).zip(measures) {
-            let (asked, stores) = (all_tenants(*aggregate, turn), [store.reader()]);
+            let asked = all_tenants(*aggregate, turn);
+            let stores = [store.reader()];
             let scan = |number| {
                 let tenants = vec![TenantSpan::One(numbered(number))];
                 pages(&stores, MeterPageQuery { tenants, ..asked.clone() })
@@ -78,7 +80,8 @@ fn a_page_that_its_groups_fill_lists_no_further_tenants() {
         limits: (1_500, 10),
         ..total_between(0, 2 * QUARTER_MS)
     };
-    let (version, rows) = (store.shared.version(), AtomicU64::new(0));
+    let version = store.shared.version();
+    let rows = AtomicU64::new(0);
     let mut begun = Begun::new(asked.into(), &store.reader().committed());
     (version.memtables()).for_each(|memtable| begun.add(&memtable.read().meters));
     let gives_up = |read| {

@@ -17,7 +17,8 @@ fn flush(store: &mut DiskStore) {
 fn commit_named(store: &mut DiskStore, counts: &BTreeMap<TenantName, u32>) {
     for (tenant, count) in counts {
         for id in 0..*count {
-            let (values, dimensions) = (&mut [("a", 1.into())], &mut [("d", tenant.as_str())]);
+            let values = &mut [("a", 1.into())];
+            let dimensions = &mut [("d", tenant.as_str())];
             let version = Version::new((0, u64::from(id) * 1_000), values, dimensions);
             // A void is stored as a record.
             let version = version.ok().filter(|_| id % 3 > 0);
@@ -71,7 +72,8 @@ proptest! {
 
 #[test]
 fn only_a_changed_id_gets_a_record() {
-    let (files, mut known) = (SimFiles::new(), Known::default());
+    let files = SimFiles::new();
+    let mut known = Known::default();
     let mut store = open_with(&files, roomy_options());
     let records_in_last_run = |store: &DiskStore| {
         let run = Arc::clone(store.shared.version().runs.last().expect("a run"));
@@ -102,7 +104,8 @@ fn only_a_changed_id_gets_a_record() {
 #[test]
 fn an_erasure_removes_corrections_from_the_middle_of_shared_chunks() {
     let files = SimFiles::new();
-    let (mut store, mut known) = (open_with(&files, roomy_options()), Known::default());
+    let mut store = open_with(&files, roomy_options());
+    let mut known = Known::default();
     let of_all =
         |revision| Vec::from_iter((0..3).map(|at| (at, 0..1, reading(revision, &[("a", 7)]))));
     known.commit(&mut store, &of_all(0));
@@ -129,7 +132,8 @@ fn an_erasure_removes_corrections_from_the_middle_of_shared_chunks() {
 #[test]
 fn a_purge_removes_a_version_that_loses_to_the_first_one() {
     let files = SimFiles::new();
-    let (mut store, mut known) = (open_with(&files, roomy_options()), Known::default());
+    let mut store = open_with(&files, roomy_options());
+    let mut known = Known::default();
     let later = secret(true).2.map(|secret| Reading {
         time_ms: 2 * QUARTER_MS,
         values: vec![("a".to_owned(), 1), ("b".to_owned(), 1)],

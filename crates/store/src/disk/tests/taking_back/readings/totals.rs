@@ -86,7 +86,8 @@ impl Known {
 
     /// Reads totals as a spend does, and returns how many the store declined.
     fn spend(&self, store: &impl Store, at: usize, scopes: &[Scope]) -> usize {
-        let (reader, mut declined) = (store.reader(), 0);
+        let reader = store.reader();
+        let mut declined = 0;
         let pending = reader.meters(
             &reader.committed(),
             &question(tenant(at), scopes),
@@ -133,10 +134,8 @@ impl Known {
     }
 
     fn is_warm(&self, store: &DiskStore, at: usize, scopes: &[Scope]) -> bool {
-        let (mut pending, runs) = (
-            begin(store, question(tenant(at), scopes)),
-            &store.shared.version().runs,
-        );
+        let mut pending = begin(store, question(tenant(at), scopes));
+        let runs = &store.shared.version().runs;
         pending.add(&store.shared.version().memtable.read().meters);
         let is_warm = !pending.has_edges();
         is_warm && pending.finish_quickly(runs).map(|it| it.totals) == Some(self.totals(at, scopes))
@@ -158,7 +157,8 @@ impl Paused {
     }
 
     fn of(store: &DiskStore, question: MeterQuestion) -> Self {
-        let (mut pending, version) = (begin(store, question), store.shared.version());
+        let mut pending = begin(store, question);
+        let version = store.shared.version();
         (version.memtables()).for_each(|memtable| pending.add(&memtable.read().meters));
         Self(pending, version.runs.clone())
     }
@@ -206,7 +206,8 @@ fn users(at: usize, ids: Range<u32>) -> Vec<Post> {
 
 #[test]
 fn totals_stay_warm_across_corrections_flushes_and_compactions() {
-    let ((mut store, mut known), scopes) = (store_of(16 << 20), all_kinds([7, HOUR_MS + 23]));
+    let (mut store, mut known) = store_of(16 << 20);
+    let scopes = all_kinds([7, HOUR_MS + 23]);
     assert_eq!(known.spend(&store, 2, &scopes), 0);
     known.commit(&mut store, &many(2, 0..300, 0));
     assert!(!known.is_warm(&store, 2, &scopes));
@@ -229,7 +230,8 @@ fn commits_during_a_seeding_or_a_move_count_once() {
     known.commit(&mut store, &many(1, 0..300, 0));
     for round in 0..3 {
         let scopes = all_kinds([0, HOUR_MS].map(|ms| ms + round * QUARTER_MS));
-        let (first, before) = (Paused::new(&store, &scopes), known.totals(1, &scopes));
+        let first = Paused::new(&store, &scopes);
+        let before = known.totals(1, &scopes);
         known.commit(&mut store, &many(1, 100..400, 1 + round));
         assert_eq!(known.spend(&store, 1, &scopes) > 0, round == 0);
         assert_eq!(first.finish().0, before);
@@ -239,7 +241,8 @@ fn commits_during_a_seeding_or_a_move_count_once() {
 
 #[test]
 fn a_corrected_amount_counts_while_a_read_uses_the_table() {
-    let ((mut store, mut known), scopes) = (store_of(16 << 20), sum(ALWAYS, ""));
+    let (mut store, mut known) = store_of(16 << 20);
+    let scopes = sum(ALWAYS, "");
     known.commit(&mut store, &[(1, 0..1, reading(0, &[("a", 7)]))]);
     known.spend(&store, 1, &scopes);
     let earlier = Paused::new(&store, &scopes);
@@ -251,13 +254,15 @@ fn a_corrected_amount_counts_while_a_read_uses_the_table() {
 
 #[test]
 fn a_seeding_that_gives_up_or_misses_a_catch_up_leaves_no_table() {
-    let ((mut store, mut known), scopes) = (store_of(16 << 20), sum(ALWAYS, "d=7,2001"));
+    let (mut store, mut known) = store_of(16 << 20);
+    let scopes = sum(ALWAYS, "d=7,2001");
     known.commit(&mut store, &users(1, 0..2_000));
     let other_seeding = store.shared.totals.permit();
     assert!(other_seeding.try_acquire());
     assert!(!Paused::new(&store, &scopes).finishes_without_its_caller());
     drop(other_seeding);
-    let (stale, before) = (Paused::new(&store, &scopes), known.totals(1, &scopes));
+    let stale = Paused::new(&store, &scopes);
+    let before = known.totals(1, &scopes);
     let mut other = open(&SimFiles::new());
     known.commit(&mut other, &users(1, 2_000..2_002));
     ingest_snapshot(&mut store, &other.reader());
@@ -273,7 +278,8 @@ fn a_seeding_finishes_although_its_caller_has_left() {
     let scopes = [sum(ALWAYS, "d=7"), sum([0, 99 * HOUR_MS], "d=7")].concat();
     known.commit(&mut store, &users(1, 0..6_000));
     flush(&mut store);
-    let (reader, question) = (store.reader(), question(tenant(1), &scopes));
+    let reader = store.reader();
+    let question = question(tenant(1), &scopes);
     // As in a group that was answered, the read may not continue, and nobody runs a long scan.
     let pending = reader.meters(&reader.committed(), &question, Arc::new(|| false));
     drop(pending.finish().expect("read"));
@@ -283,7 +289,8 @@ fn a_seeding_finishes_although_its_caller_has_left() {
 
 #[test]
 fn scans_whose_callers_leave_lead_to_a_table() {
-    let ((mut store, mut known), limit) = (store_of(16 << 20), sum(ALWAYS, "d=7"));
+    let (mut store, mut known) = store_of(16 << 20);
+    let limit = sum(ALWAYS, "d=7");
     known.commit(&mut store, &users(1, 0..3_000));
     let finishes =
         || Paused::of(&store, page_of(1, &limit[0]).into()).finishes_without_its_caller();
@@ -293,7 +300,8 @@ fn scans_whose_callers_leave_lead_to_a_table() {
 
 #[test]
 fn a_scan_in_place_of_an_oversized_table_ends_with_its_caller() {
-    let ((mut store, mut known), limit) = (store_of(512 << 10), sum(ALWAYS, "d=7"));
+    let (mut store, mut known) = store_of(512 << 10);
+    let limit = sum(ALWAYS, "d=7");
     (0..9).for_each(|at| known.commit(&mut store, &users(1, 500 * at..500 * at + 500)));
     let finishes =
         || Paused::of(&store, page_of(1, &limit[0]).into()).finishes_without_its_caller();
@@ -315,10 +323,8 @@ fn keys_in_memory(store: &DiskStore, scope: &Scope) -> Vec<String> {
 #[test]
 fn an_expiry_and_its_purge_keep_the_tables_from_the_horizon_on() {
     let (mut store, mut known) = store_of(16 << 20);
-    let (cut, kept) = (
-        sum([0, 2 * HOUR_MS], "d=70"),
-        all_kinds([HOUR_MS, u64::MAX]),
-    );
+    let cut = sum([0, 2 * HOUR_MS], "d=70");
+    let kept = all_kinds([HOUR_MS, u64::MAX]);
     known.commit(&mut store, &users(1, 0..200));
     known.spend(&store, 1, &[&cut[..], &kept].concat());
     known.expire(&mut store, HOUR_MS / 2);
@@ -345,7 +351,8 @@ fn a_table_that_an_expiry_has_cut_is_not_moved_to_the_horizon() {
 #[test]
 fn a_purge_removes_the_users_of_voided_readings_from_a_table_in_use() {
     for is_being_read in [false, true] {
-        let ((mut store, mut known), limit) = (store_of(16 << 20), sum(ALWAYS, "d=2"));
+        let (mut store, mut known) = store_of(16 << 20);
+        let limit = sum(ALWAYS, "d=2");
         known.commit(&mut store, &users(1, 0..3));
         known.spend(&store, 1, &limit);
         let _read = is_being_read.then(|| Paused::new(&store, &limit));
@@ -362,7 +369,8 @@ fn a_purge_removes_the_users_of_voided_readings_from_a_table_in_use() {
 
 #[test]
 fn an_oversized_commit_drops_only_the_tables_of_its_tenants() {
-    let ((mut store, mut known), limit) = (store_of(512 << 10), sum(ALWAYS, "d=7"));
+    let (mut store, mut known) = store_of(512 << 10);
+    let limit = sum(ALWAYS, "d=7");
     known.commit(&mut store, &[users(1, 0..9), users(2, 0..900)].concat());
     assert_eq!([1, 2].map(|at| known.spend(&store, at, &limit)), [0, 0]);
     known.commit(&mut store, &[(2, 0..900, None)]);
@@ -388,7 +396,8 @@ fn a_window_that_rolls_for_days_scans_only_its_edge() {
 #[test]
 fn neither_a_period_per_user_nor_an_oversized_table_evicts_others() {
     for (count, step_ms) in [(300, 26 * HOUR_MS), (2_500, 0)] {
-        let ((mut store, mut known), plain) = (store_of(512 << 10), sum(ALWAYS, ""));
+        let (mut store, mut known) = store_of(512 << 10);
+        let plain = sum(ALWAYS, "");
         known.commit(&mut store, &[users(1, 0..count), users(2, 0..200)].concat());
         known.spend(&store, 1, &plain);
         known.spend(&store, 2, &sum(ALWAYS, "d=7"));
@@ -405,7 +414,8 @@ fn neither_a_period_per_user_nor_an_oversized_table_evicts_others() {
 
 #[test]
 fn several_tenants_with_a_period_per_user_evict_only_each_other() {
-    let ((mut store, mut known), limit) = (store_of(512 << 10), sum(ALWAYS, "d=7"));
+    let (mut store, mut known) = store_of(512 << 10);
+    let limit = sum(ALWAYS, "d=7");
     let posts = [0, 1, 2].map(|at| users(at, 0..200)).concat();
     known.commit(&mut store, &[posts, users(3, 0..9)].concat());
     assert_eq!([(); 2].map(|()| known.spend(&store, 3, &limit)), [0, 0]);
@@ -420,7 +430,8 @@ fn several_tenants_with_a_period_per_user_evict_only_each_other() {
 
 #[test]
 fn the_past_minutes_of_a_rate_limit_do_not_displace_a_quota() {
-    let ((mut store, mut known), quota) = (store_of(16 << 20), sum(ALWAYS, "d=7"));
+    let (mut store, mut known) = store_of(16 << 20);
+    let quota = sum(ALWAYS, "d=7");
     known.commit(&mut store, &users(1, 0..300));
     known.spend(&store, 1, &quota);
     for minute in 0..200 {
@@ -433,7 +444,8 @@ fn the_past_minutes_of_a_rate_limit_do_not_displace_a_quota() {
 
 #[test]
 fn slow_reads_keep_at_most_one_former_copy_of_a_table() {
-    let ((mut store, mut known), limit) = (store_of(16 << 20), sum(ALWAYS, "d=7"));
+    let (mut store, mut known) = store_of(16 << 20);
+    let limit = sum(ALWAYS, "d=7");
     known.commit(&mut store, &users(1, 0..9));
     known.spend(&store, 1, &limit);
     let snapshot = |round: u32| {
@@ -473,7 +485,8 @@ fn each_of_four_nested_periods_gets_a_table_whatever_its_measure() {
 #[test]
 fn a_large_table_displaces_a_limit_only_if_it_is_read_again() {
     let (mut store, mut known) = store_of(512 << 10);
-    let (limit, other) = (sum(ALWAYS, "d=7"), sum([0, 99 * HOUR_MS], "d=7"));
+    let limit = sum(ALWAYS, "d=7");
+    let other = sum([0, 99 * HOUR_MS], "d=7");
     known.commit(&mut store, &users(1, 0..800));
     for scopes in [&limit, &limit, &other] {
         known.spend(&store, 1, scopes);
@@ -486,7 +499,8 @@ fn a_large_table_displaces_a_limit_only_if_it_is_read_again() {
 #[test]
 fn commits_drop_a_table_that_outgrows_its_share() {
     let (mut store, mut known) = store_of(512 << 10);
-    let (plain, by_user) = (sum(ALWAYS, ""), sum(ALWAYS, "d=7"));
+    let plain = sum(ALWAYS, "");
+    let by_user = sum(ALWAYS, "d=7");
     known.commit(&mut store, &users(1, 0..9));
     known.spend(&store, 1, &[&plain[..], &by_user].concat());
     known.commit(&mut store, &users(1, 9..2_000));
@@ -496,10 +510,8 @@ fn commits_drop_a_table_that_outgrows_its_share() {
 /// A twentieth of the default memory, of 200,000 pairs of user and model, and of 20,000 tenants.
 #[test]
 fn a_large_table_and_many_tenants_fit_and_the_oldest_tenants_are_evicted() {
-    let ((mut store, mut known), pair) = (
-        store_of((128 << 20) / 20),
-        sum(ALWAYS, "d=7 e=a-model-s-name"),
-    );
+    let (mut store, mut known) = store_of((128 << 20) / 20);
+    let pair = sum(ALWAYS, "d=7 e=a-model-s-name");
     let mut posts = users(1, 0..10_000);
     for reading in posts.iter_mut().flat_map(|post| &mut post.2) {
         reading
@@ -524,7 +536,8 @@ fn a_large_table_and_many_tenants_fit_and_the_oldest_tenants_are_evicted() {
 
 #[test]
 fn a_turn_gets_its_ids_with_its_totals_on_the_calling_thread() {
-    let ((mut store, mut known), scopes) = (store_of(16 << 20), sum(ALWAYS, ""));
+    let (mut store, mut known) = store_of(16 << 20);
+    let scopes = sum(ALWAYS, "");
     known.commit(&mut store, &users(1, 0..9));
     known.spend(&store, 1, &scopes);
     let ids: BTreeSet<_> = (7..71).map(hash).collect();

@@ -45,7 +45,8 @@ fn effect_of(
     horizon: Horizon,
     look_up: impl Fn(&[(Version, &str)]) -> Record,
 ) -> Effect {
-    let (before, mut outcomes) = (look_up(&batches[0]), Vec::new());
+    let before = look_up(&batches[0]);
+    let mut outcomes = Vec::new();
     let change = Change::new((tenant(1), hash(0)), before.clone(), before, horizon);
     let mut staged = StagedChange::Other(Box::new(change));
     for (at, batch) in batches.iter().enumerate() {
@@ -55,7 +56,8 @@ fn effect_of(
         for (new, id) in batch {
             staged.update(horizon, |record| {
                 let known = &record.versions;
-                let (miss, is_new) = (known.miss_at(new, horizon), known.is_empty());
+                let miss = known.miss_at(new, horizon);
+                let is_new = known.is_empty();
                 let is_conflict = known.is_contradicted_at(new, horizon);
                 outcomes.push((miss, is_new, is_conflict, record.accept(new, id, horizon)));
             });
@@ -77,7 +79,8 @@ fn effect_of(
 #[test]
 fn readings_change_a_part_of_a_record_as_they_change_the_whole() {
     for seed in 0..1_500 {
-        let (random, mut chunk) = (&mut Random(seed), Chunk::default());
+        let random = &mut Random(seed);
+        let mut chunk = Chunk::default();
         let mut stored = StoredRecord::default();
         for (version, id) in any_versions(random, 24) {
             if random.below(6) == 0 {
@@ -157,7 +160,8 @@ fn a_post_builds_few_versions_however_many_its_id_has() {
         let posts = Vec::from_iter((0..versions).map(|number| with_own_meter(0, number)));
         Known::default().commit(&mut store, &posts);
         for revision in [1, 2] {
-            let (new, corrected) = (versions + revision as u32, versions / 2);
+            let new = versions + revision as u32;
+            let corrected = versions / 2;
             assert!(versions_built(&mut store, with_own_meter(0, new)) <= 5);
             assert!(versions_built(&mut store, with_own_meter(revision, corrected)) <= 5);
             store.checkpoint().expect("frozen");
@@ -183,10 +187,8 @@ fn a_lookup_of_a_wide_id_leaves_the_calling_thread() {
 
 #[test]
 fn pages_within_one_id_list_each_live_entry_once() {
-    let (mut store, mut known) = (
-        open_with(&SimFiles::new(), roomy_options()),
-        Known::default(),
-    );
+    let mut store = open_with(&SimFiles::new(), roomy_options());
+    let mut known = Known::default();
     // The corrections, in memory, cancel lines in a run.
     for (revision, step) in [(0, 1), (1, 3)] {
         store.checkpoint().expect("frozen");
