@@ -66,7 +66,7 @@ impl More {
         (has_none && rows.options.nulls.is_empty()).then(|| Problem::NoField(why(0)))
     }
 
-    /// Notes the row's currency. Listing all fields is slow, so only rows with the word are searched.
+    /// Notes the row's currency. Listing all fields is slow, so the word must be there first.
     pub(super) fn note_currency(&mut self, object: &Members<'_>, rows: &mut Rows<'_>) {
         let has_word = |text: &[u8]| {
             text.windows(8)
