@@ -28,8 +28,10 @@ impl DiskStore {
             kept.flat_map(|group| group.hashes.iter().map(|hash| (&group.tenant, *hash))),
         );
         let version = self.shared.version();
-        let mut outcome = Outcome::default();
-        outcome.horizon = (self.staged.horizon()).max(self.shared.committed.read().horizon());
+        let mut outcome = Outcome {
+            horizon: (self.staged.horizon()).max(self.shared.committed.read().horizon()),
+            ..Outcome::default()
+        };
         let mut lookup = RecordLookup::new(&version.runs);
         let horizon = outcome.horizon;
         self.staged_readings.begin_insert(groups.len());
