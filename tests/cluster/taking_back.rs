@@ -157,27 +157,6 @@ async fn an_erasure_succeeds_only_once_every_live_coordinator_refuses_the_tenant
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_coordinator_without_the_route_for_notices_does_not_block_an_erasure() {
-    let mut cluster = Cluster::start(Setup::new().counters(&["c1"]).patient()).await;
-    // A single node answers 404, as a coordinator of release 0.10 does.
-    let older = Node::start(&[]);
-    cluster.start_coordinator_through(&[0], &["c1"], &["--advertise-url", older.url()]);
-    cluster.exact_count(1, "nobody", "").await;
-    let is_done = |response: &ApiResponse| response.status == 200;
-    wait::until("a notice", async || {
-        let erased = send_until(&mut cluster, 0, Method::DELETE, "/tenants/a", None, |_| {
-            true
-        })
-        .await;
-        assert!(!erased.text.contains(older.url()), "{}", erased.text);
-        let metrics = older.get("/metrics").await.text;
-        let has_notice = metrics.contains(r#"method="POST",status="404""#);
-        (has_notice && is_done(&erased)).ok_or(erased.text)
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_move_keeps_voids_and_marks() {
     let mut cluster = Cluster::start(placement::setup()).await;
     post_both(&mut cluster).await;

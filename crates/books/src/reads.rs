@@ -256,8 +256,7 @@ async fn look_up_batch(
     }
 }
 
-/// Asks for all meters if the service is of release 0.10, which can't select any (400), or if their
-/// names make the URL too long for a proxy (414).
+/// Asks for all meters if their names make the URL too long for a proxy (414).
 async fn look_up_together(
     service: &ServiceClient,
     tenant: &str,
@@ -267,9 +266,7 @@ async fn look_up_together(
     let read =
         |meters| service.retried(move || service.api.lookup_readings_in(tenant, ids, meters));
     match read(meters).await {
-        Err(ClientError::Refused {
-            status: 400 | 414, ..
-        }) => read(&[]).await,
+        Err(ClientError::Refused { status: 414, .. }) => read(&[]).await,
         found => found,
     }
 }

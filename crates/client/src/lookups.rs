@@ -85,7 +85,7 @@ impl PublicClient {
     /// Like [`Self::lookup_readings`], but omits all other meters if there are any `meters`.
     ///
     /// # Errors
-    /// [`ClientError`]. Release 0.10 refuses `meters` with 400.
+    /// [`ClientError`].
     pub async fn lookup_readings_in(
         &self,
         tenant: &str,

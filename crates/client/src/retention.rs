@@ -92,12 +92,8 @@ impl PublicClient {
     }
 
     async fn post_forced(&self, query: &[(&str, Option<&str>)]) -> Result<String, ClientError> {
-        let forced = [query, &[("force", Some("true"))]].concat();
-        match self.post_expiry(&forced).await {
-            // Release 0.10 checks no balances, and rejects the parameter.
-            Err(ClientError::Refused { status: 400, .. }) => self.post_expiry(query).await,
-            answer => answer,
-        }
+        self.post_expiry(&[query, &[("force", Some("true"))]].concat())
+            .await
     }
 
     async fn post_expiry(&self, query: &[(&str, Option<&str>)]) -> Result<String, ClientError> {

@@ -291,9 +291,6 @@ impl RemoteCounter {
             let _ = answer.send(result);
         });
         let body = match answered.await {
-            Ok(Err(failure)) if Q::IS_NEW && failure.is_not_found() => {
-                Err(RequestFailure::Answer(QueryError::Unknown))
-            }
             Ok(body) => body,
             Err(_) => Err(RequestFailure::unreachable("the request task has ended")),
         }?;

@@ -75,8 +75,6 @@ impl ErasureNotifier for ErasureClient {
             {
                 Ok(answer) if answer == *notice => Ok(()),
                 Ok(_) => Err(RequestFailure::mismatch().detail()),
-                // A coordinator of release 0.10 learns of the erasure from the counters.
-                Err(failure) if failure.is_not_found() => Ok(()),
                 Err(failure) => Err(failure.detail()),
             }
         }

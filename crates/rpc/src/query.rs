@@ -20,12 +20,6 @@ pub trait Query: Message + Clone + Send + Sync + 'static {
     /// The path to which coordinators post the query.
     const PATH: &'static str;
 
-    /// A second path that counters serve, because coordinators of release 0.10 use it.
-    const FORMER_PATH: Option<&'static str> = None;
-
-    /// Whether counters of release 0.10 lack the path, so that 404 means an older counter.
-    const IS_NEW: bool = false;
-
     /// How a node answers several of these queries in one request, if it does.
     const GROUPING: Option<Grouping> = None;
 

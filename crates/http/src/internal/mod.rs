@@ -158,9 +158,8 @@ impl Visitor for QueryRoutes<'_> {
     fn visit<Q: ListedQuery>(self) -> Self {
         let Self { mut table, guard } = self;
         // Counts arrive in a form of their own.
-        let own = Some(Q::PATH).filter(|path| *path != CountsQuery::PATH);
-        for path in own.into_iter().chain(Q::FORMER_PATH) {
-            table = table.signed(guard, Method::POST, path, post_query::<Q>);
+        if Q::PATH != CountsQuery::PATH {
+            table = table.signed(guard, Method::POST, Q::PATH, post_query::<Q>);
         }
         if let Some(grouping) = Q::GROUPING {
             let handler = move |app, caller, headers, body| {
@@ -689,9 +688,7 @@ pub(crate) mod tests {
                 "/internal/v1/contains",
                 "/internal/v1/list",
                 "/internal/v1/usage",
-                "/internal/v1/usage/shaped",
                 "/internal/v1/meters",
-                "/internal/v1/meters/hashed",
             ] {
                 let refused = node.post(path, headers, NO_QUERY).await;
                 assert_eq!(problem(refused).await, (401, "unauthorized".into()));

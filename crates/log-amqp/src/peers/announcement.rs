@@ -103,7 +103,7 @@ pub struct Announcement {
     /// Whether a coordinator holds the [lock](crate::SpendLock) for deciding spends.
     #[serde(skip_serializing_if = "is_default")]
     pub holds_spend_lock: bool,
-    /// The kind of spend lock that a coordinator uses; 0 for a counter.
+    /// The kind of spend lock that a coordinator uses; 0 for a counter. Release 0.11 reads it.
     #[serde(skip_serializing_if = "is_default")]
     pub spend_lock_version: u8,
     /// A random number, while a coordinator is about to take the spend lock.

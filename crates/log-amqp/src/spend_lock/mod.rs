@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 
 use self::keeper::Keeper;
 use self::obstacle::Obstacle;
-use self::rivals::{Rivals, has_older_release};
+use self::rivals::Rivals;
 use self::state::{Failure, Outage, State, Tenure};
 use crate::broker::Names;
 use crate::discovery::presence::{Presence, SpendClaim};
@@ -137,12 +137,8 @@ impl SpendLock {
         self.shared.with_tenure(|tenure| tenure.number).ok()
     }
 
-    /// The number of the current tenure, if a successful confirmation began within a second, and
-    /// every known coordinator would honour the tenure's pledges.
+    /// The number of the current tenure, if a successful confirmation began within a second.
     pub fn recent_tenure(&self) -> Option<u64> {
-        if has_older_release(&self.shared.nodes.borrow()) {
-            return None;
-        }
         let recent = self.shared.with_tenure(|tenure| {
             (tenure.confirmed_at.elapsed() < CONFIRM_INTERVAL).then_some(tenure.number)
         });
@@ -249,7 +245,7 @@ impl Shared {
     fn explain(&self, obstacle: &Obstacle) -> String {
         let alarm = self.has_alarm().then_some(&Obstacle::Alarm);
         let cause = alarm.unwrap_or(obstacle);
-        cause.explain(self.options.vhost(), &self.queue)
+        cause.explain(&self.queue)
     }
 
     fn obstacle(&self, state: &State) -> Option<String> {

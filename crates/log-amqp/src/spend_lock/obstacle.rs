@@ -1,11 +1,8 @@
 //! Why a coordinator lost the lock or cannot take it, in words for an operator.
 //!
-//! Invariant: this module is pure. Causes that need different repairs have different texts.
-
-use lapin::protocol::AMQPSoftError;
+//! Invariant: causes that need different repairs have different texts.
 
 use crate::broker::BrokerError;
-use crate::broker::error::orphan_repair;
 
 /// What ended a tenure or an attempt.
 #[derive(Debug, Clone, PartialEq)]
@@ -47,7 +44,7 @@ impl Obstacle {
     }
 
     /// The cause and the remedy, without a final period.
-    pub(super) fn explain(&self, vhost: &str, queue: &str) -> String {
+    pub(super) fn explain(&self, queue: &str) -> String {
         match self {
             Self::Alarm => "the broker has a memory or disk alarm, which blocks the spend lock; \
                             free memory or disk space on the broker"
@@ -60,7 +57,7 @@ impl Obstacle {
                 "the queue {queue} rejected a message; the queue was deleted, or a policy sets a \
                  limit on its length"
             ),
-            Self::JournalRejected(journal) => Self::BatonRejected.explain(vhost, journal),
+            Self::JournalRejected(journal) => Self::BatonRejected.explain(journal),
             Self::JournalUnreadable(journal) => format!(
                 "the queue {journal} has a message that is damaged, or of a later release; run \
                  that release, or delete the queue as docs/operating/repairs.md says"
@@ -75,11 +72,6 @@ impl Obstacle {
             Self::Resigned => {
                 "the holder gave up the lock, because it cannot reach the counters".to_owned()
             }
-            Self::Broker(error) if error.is(AMQPSoftError::RESOURCELOCKED) => format!(
-                "the queue {queue} is an exclusive lock of release 0.7, but no holder is heard. \
-                 First stop or upgrade every coordinator of 0.7. {}",
-                orphan_repair(vhost, queue)
-            ),
             Self::Broker(error) if error.is_limit() => format!(
                 "a limit of the broker leaves no room for the spend lock; allow two more queues, \
                  and one more connection per coordinator ({error})"
@@ -99,22 +91,21 @@ mod tests {
     use crate::broker::error::refusal;
 
     #[test]
-    fn an_orphan_a_limit_and_an_alarm_are_told_apart() {
+    fn a_limit_and_an_alarm_are_told_apart() {
         let queues = "PRECONDITION_FAILED - cannot declare queue 'q': queue li...";
         let connections = "NOT_ALLOWED - access to vhost '/' refused for user 'u': connection \
                            limit (9) is reached";
         let channels = "NOT_ALLOWED - number of channels opened for user 'u' has reached the \
                         maximum allowed user limit of (9)";
         for (obstacle, cause) in [
-            (refusal(405, "RESOURCE_LOCKED").into(), Some("orphan")),
             (refusal(406, queues).into(), Some("a limit")),
             (refusal(530, connections).into(), Some("a limit")),
             (refusal(530, channels).into(), Some("a limit")),
             (refusal(530, "NOT_ALLOWED - vhost v not found").into(), None),
             (Obstacle::Alarm, Some("alarm")),
         ] {
-            let text = obstacle.explain("/", "q");
-            for word in ["orphan", "a limit", "alarm"] {
+            let text = obstacle.explain("q");
+            for word in ["a limit", "alarm"] {
                 assert_eq!(text.contains(word), cause == Some(word), "{text}");
             }
         }

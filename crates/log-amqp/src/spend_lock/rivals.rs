@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::SpendLock;
 use crate::peers::{Announcement, HeardNode, Nodes, Role};
 
 /// How long an announcement is believed. A holder that is silent for longer is challenged.
@@ -68,16 +67,10 @@ impl Rivals {
     }
 }
 
-/// Whether a coordinator is known that would take the lock without reading the journal. Even an
-/// old or unverified announcement counts, because the price of caution is only a confirmation.
-pub(super) fn has_older_release(nodes: &Nodes) -> bool {
-    let mut known = nodes.values().map(|peer| &peer.announcement);
-    known.any(|node| node.role == Role::Coordinator && node.spend_lock_version < SpendLock::VERSION)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::spend_lock::SpendLock;
     use crate::spend_lock::state::State;
 
     /// One signed coordinator of this release, which was heard `age_s` ago.
@@ -133,8 +126,6 @@ mod tests {
         assert!(!heard(0, |_| ()).has_demand(false));
         let failing = heard(0, |node| node.spend_outage = Some("why".into()));
         assert!(failing.has_demand(false));
-        let without_journal = heard(0, |node| node.spend_lock_version = 1);
-        assert!(!without_journal.has_demand(false));
         assert!(failing.has_successor() && !heard(5, |_| ()).has_successor());
     }
 }

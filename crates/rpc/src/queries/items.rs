@@ -30,7 +30,6 @@ impl Query for ItemsQuery {
     type Value = FoundItems;
 
     const PATH: &'static str = "/internal/v1/items";
-    const IS_NEW: bool = true;
     const WORK_TIME_MAX: Duration = SCAN_TIME_MAX;
 
     fn fits(&self, value: &FoundItems) -> bool {

@@ -103,7 +103,6 @@ impl Query for MeterQuery {
     type Value = MeterAnswer;
 
     const PATH: &'static str = "/internal/v1/meters";
-    const FORMER_PATH: Option<&'static str> = Some("/internal/v1/meters/hashed");
     const GROUPING: Option<Grouping> = Some(Self::GROUPS);
     const WORK_TIME_MAX: Duration = SCAN_TIME_MAX;
 

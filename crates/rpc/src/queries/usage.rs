@@ -154,7 +154,6 @@ impl Query for UsageQuery {
     type Value = Scanned;
 
     const PATH: &'static str = "/internal/v1/usage";
-    const FORMER_PATH: Option<&'static str> = Some("/internal/v1/usage/shaped");
     const WORK_TIME_MAX: Duration = SCAN_TIME_MAX;
 
     fn fits(&self, scanned: &Scanned) -> bool {

@@ -127,7 +127,7 @@ async fn a_moved_id_is_billed_although_its_meters_fit_in_no_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ids_are_looked_up_together_if_the_service_cannot_select_meters() {
+async fn ids_are_looked_up_together_if_their_meters_make_the_url_too_long() {
     let node = Node::start(&[]);
     let books = Books::new();
     let all = (0..3).map(|id| reading("a", id, "05-10", 1, 0));
@@ -137,7 +137,7 @@ async fn ids_are_looked_up_together_if_the_service_cannot_select_meters() {
     let url = node.url().to_owned();
     let proxy = server(move |(line, _), _| {
         if line.contains("/by-id?") && line.contains("&meter=") {
-            answer("400 Bad Request", "", "")
+            answer("414 URI Too Long", "", "")
         } else {
             exchange(&url, line, "")
         }
