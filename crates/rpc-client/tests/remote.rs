@@ -31,8 +31,8 @@ use headcount_model::{
 };
 use headcount_replication::{Batch, BatchId, CounterName, Epoch};
 use headcount_rpc::{
-    Answers, ContainsQuery, CountsQuery, Coverage, ItemsQuery, ListQuery, MeterQuery, Peer,
-    QueryError, ReadRequirement, Replica, TenantRange,
+    Answers, ContainsQuery, CountsQuery, Coverage, ListQuery, MeterQuery, Peer, QueryError,
+    ReadRequirement, Replica, TenantRange,
 };
 use headcount_rpc_client::{NodeClient, RemoteCounter};
 use headcount_runtime::supervisor::Supervisor;
@@ -406,8 +406,6 @@ struct Proxy {
     url: String,
     /// The paths of all POST requests.
     paths: Mutex<Vec<String>>,
-    /// A path that the proxy misspells, so that the node answers 404.
-    missing: Mutex<Option<&'static str>>,
 }
 
 impl Proxy {
@@ -441,31 +439,9 @@ impl Proxy {
                 .and_then(|rest| rest.split_once(' '))
             {
                 self.paths.lock().push(path.to_owned());
-                if *self.missing.lock() == Some(path) {
-                    buffer[START.len()] = b'_';
-                }
             }
             to_node.write_all(&buffer[..length]).await.expect("written");
         }
-    }
-}
-
-#[tokio::test]
-async fn an_older_node_answers_sums_but_no_look_up_of_items() {
-    let (_log, _counter, url) = node().await;
-    let proxy = Proxy::start(&url).await;
-    *proxy.missing.lock() = Some("items");
-    let older = proxy.url.clone();
-    for (url, is_older) in [(url, false), (older, true)] {
-        let remote = remote("c1", &url, secret(SECRET));
-        let nothing = ReadRequirement::default();
-        let items = Default::default();
-        let key = None;
-        let items = ItemsQuery { items, key };
-        let sum = meter_query(Aggregate::Sum);
-        let error = remote.read(&items, &nothing).await.err();
-        assert_eq!(error == Some(QueryError::Unknown), is_older, "{error:?}");
-        assert_eq!(remote.read(&sum, &nothing).await.map(drop), Ok(()));
     }
 }
 

@@ -78,8 +78,8 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
             checklist.advice(&waiting)
         )),
         (alive, _) => Err(format!(
-            "not found: {alive}; extend the simulator to find each, or remove those that change nothing \
-             that anybody can observe. The logs are in {}",
+            "not found: {alive}; extend the simulator to find each, or remove those that change \
+             nothing that anybody can observe. The logs are in {}",
             bench.directory.display()
         )),
     }
