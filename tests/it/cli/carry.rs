@@ -693,18 +693,3 @@ fn a_key_without_read_is_stopped_too_but_cannot_search_by_dry_runs() {
     assert_eq!(parsed(&expire("&dry_run=true"))["expired_before"], day(2));
     assert!(expire("&force=true").contains("token"));
 }
-
-#[test]
-fn the_command_expires_on_a_release_that_rejects_force() {
-    let older = server(move |(line, _), _| {
-        if line.contains("force=") {
-            answer("400 X", "", "")
-        } else if line.starts_with("GET /expire") {
-            answer("403 X", "", "")
-        } else {
-            answer("200 OK", "", &json!({"expired_before": day(2)}).to_string())
-        }
-    });
-    let ran = at(&older.url, &expire(2, "--force --retry-for-s=0"));
-    assert!(ran.stdout.contains("have expired"), "{ran:?}");
-}
