@@ -89,6 +89,7 @@ def test_the_readme_changes_a_plan_and_brings_a_customer_back(shop):
 def test_peaks_are_billed_in_each_period_whose_plan_prices_them(shop):
     for day, gb in [("2025-01-02", 50), ("2025-01-12", 30), ("2025-01-22", 70)]:
         shop.post(day, gb, meter="gb")
+    shop.post("2025-01-22", 1, user="ann")
     lines = shop.bill("2025-02-20", "acme,2025-01-01,UTC,,pro", "acme,2025-01-10,UTC,,Pro", "acme,2025-01-20,UTC,,")
     assert amounts(lines, "gb:max", "period") == ["2025-01-01 5.00", "2025-01-10 3.00"]
 
@@ -160,17 +161,17 @@ def test_a_name_with_a_space_keeps_its_books(shop):
 
 def test_each_group_has_a_key_and_the_first_keeps_the_key_of_0_6(shop):
     shop.edit("prices.py", "GROUP_BY: list[str] = []", 'GROUP_BY = ["model"]')
-    shop.post("2025-01-02", 12_000, model="large")
-    shop.post("2025-01-02", 5000, model="small/1")
+    shop.post("2025-01-02", 12_000, model="large", user="ann")
+    shop.post("2025-01-02", 5000, model="small/1", user="ann")
     lines = shop.bill("2025-02-01", "acme,2025-01-01,UTC,")
     key = "acme/2025-02-01/tokens/2025-01-01"
     assert amounts(lines, "tokens") == [f"{key} 100.00", f"{key}/model=small%2F1 40.00"]
-    assert [line.get("dimensions") for line in lines] == [None, {"model": "large"}, {"model": "small/1"}]
+    assert [line.get("dimensions") for line in lines] == [None, {"model": "large"}, {"model": "small/1"}, None]
 
 
 def test_closings_of_the_same_day_have_different_keys(shop):
     for hour, flags in [(12, ["--from=2025-01-01"]), (13, []), (14, [])]:
-        shop.post("2025-01-02", 2000)
+        shop.post("2025-01-02", 2000, user="ann")
         shop.close(f"2025-01-15T{hour}:00:00Z", *flags)
     lines = shop.bill("2025-02-01", "acme,2025-01-01,UTC,")
     assert amounts(lines, "tokens", "period") == ["2025-01-01 10.00", "2025-01-01 20.00", "2025-01-01 20.00"]
@@ -200,7 +201,7 @@ def test_edits_of_the_past_are_refused_before_anything_is_closed(shop):
 
 def test_damaged_books_stop_only_their_customer(shop):
     rows = [f"{tenant},2025-01-01,UTC," for tenant in ["acme", "b", "c", "-d/e"]]
-    shop.post("2025-01-02", 2000)
+    shop.post("2025-01-02", 2000, user="ann")
     issued = shop.bill("2025-02-01", *rows)
     shop.edit("books/tenant-acme/2025-02-01T000000.000Z/totals.ndjson", "2000", "1000")
     shop.edit("books/tenant-b/issued.json", "}", "")
@@ -353,7 +354,7 @@ def test_random_histories_bill_each_month_and_reading_once(shop, seed):
 
 
 def test_quotes_after_a_space_are_not_part_of_the_cell(shop):
-    shop.post("2025-01-10", 20_000)
+    shop.post("2025-01-10", 20_000, user="ann")
     plain = shop.bill("2025-02-01", "acme,2025-01-01,UTC,,pro")
     for content in [
         b'start, tenant, tz, cancelled, plan\n2025-01-01, "acme", UTC, , pro',
@@ -371,7 +372,7 @@ def test_each_model_has_its_own_tiers_only_while_the_plan_applies(shop):
     rows = ["acme,2025-01-01,UTC,,models", "acme,2025-02-01,UTC,,standard"]
     for day in ["2025-01-02", "2025-02-02"]:
         shop.post(day, 12_000, model="large")
-        shop.post(day, 5000, model="small")
+        shop.post(day, 5000, model="small", user="ann")
     shop.bill("2025-02-01", *rows)
     shop.post("2025-01-03", 1000, model="large")
     expected = ["12000 340.00", "5000 10.00", "1000 20.00", "17000 125.00"]

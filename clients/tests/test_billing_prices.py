@@ -63,6 +63,8 @@ def test_a_period_keeps_its_group_by_and_inherits_none(shop: Shop) -> None:
     shop.bill("2025-02-01", ROW)
     set_prices(shop, own=tokens_at(TIERS))
     shop.post("2025-01-11", 200, region="eu")
+    shop.post("2025-02-11", 1, "demo", user="ann")
+    shop.edit("prices.py", "FREE_TENANTS: list[str] = []", 'FREE_TENANTS = ["demo"]')
     # A manual closing does inherit --by.
     shop.close("2025-03-01")
     lines = shop.bill("2025-04-01", ROW)
@@ -78,7 +80,7 @@ def test_a_period_keeps_its_group_by_and_inherits_none(shop: Shop) -> None:
 def test_a_first_plan_needs_no_meter(shop: Shop) -> None:
     set_prices(shop, own='Decimal("9.00"), {}')
     for day in ["2025-01-10", "2025-03-10"]:
-        shop.post(day, 2000)
+        shop.post(day, 2000, user="ann")
     lines = shop.bill("2025-04-01", ROW, "acme,2025-03-01,UTC,,standard")
     assert amounts(lines, "fee", "period") == ["2025-01-01 9.00", "2025-02-01 9.00", "2025-03-01 20.00"]
     assert amounts(lines, "tokens", "period") == ["2025-03-01 10.00"]

@@ -126,7 +126,7 @@ def test_a_plan_that_misspells_another_plans_meter_is_refused(shop: Shop) -> Non
     shop.edit("prices.py", '"tokens": By(', '"tokns": By(')
     shop.post("2025-01-10", 2000, model="small")
     assert shop.bill("2025-02-01", f"{ROW},models", status=1) == []
-    assert '"tokns"' in shop.errors
+    assert "'tokns', which nobody sends" in shop.errors
 
 
 def test_a_manual_closing_that_omits_a_new_plans_meter_is_refused(shop: Shop) -> None:

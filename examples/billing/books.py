@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from datetime import date, datetime, timedelta, tzinfo
 from pathlib import Path
+from subprocess import CompletedProcess
 from typing import Optional
 from urllib.parse import quote, unquote
 
@@ -74,7 +75,7 @@ def check_plan_meters(tenant: str, plan: Plan, start: datetime, end: datetime) -
     """Another plan's meter is free, so `close` cannot tell that this plan has the wrong name for it."""
     own = set(map(meter_name, plan.tiers))
     others = priced_meters() - own - set(FREE_METERS)
-    unsent = [meter for meter in sorted(own) if others and not is_sent(meter, start.isoformat())]
+    unsent = [meter for meter in sorted(own) if others and not is_sent(meter)]
     if unsent and (used := used_meter(tenant, others.__contains__, start, end.isoformat())):
         raise ValueError(
             f"the plan prices {unsent[0]!r}, which nobody sends, but not {used!r}, which the customer uses; "
@@ -171,13 +172,12 @@ class Books:
                 span = [timestamp(start), timestamp(str(month.end))]
                 check_plan_meters(self.tenant, month.plan, *(it.replace(tzinfo=it.tzinfo or zone) for it in span))
                 boundaries.append(str(month.end))
-                command = ["close", f"--tenant={self.tenant}", f"--tz={zone}"]
-                command += [f"--from={start}", f"--to={month.end}", *(f"--meter={meter}" for meter in meters)]
-                command += [f"--ignore-meter={meter}" for meter in ignored_meters(meters)]
+                flags = [f"--tenant={self.tenant}", f"--tz={zone}", f"--from={start}", f"--to={month.end}"]
+                flags += [f"--ignore-meter={meter}" for meter in ignored_meters(meters)]
                 # An empty --by clears the dimensions that the closing would inherit.
-                command += [f"--by={group_by(month.plan)}"]
-                command += final_flags(boundaries, final_before, zone) if final_before else []
-                done = run(*command, "--", str(self.folder))
+                flags += [f"--by={group_by(month.plan)}"]
+                flags += final_flags(boundaries, final_before, zone) if final_before else []
+                meters, done = self.close(flags, meters, month.plan)
                 if done.returncode != 0:
                     remedy = f"\n  {UNPRICED_REMEDY}" if "--ignore-meter" in done.stderr else ""
                     raise ValueError(f"closing the period up to {month.end} failed: {done.stderr.strip()}{remedy}")
@@ -186,6 +186,15 @@ class Books:
                         yield f"closing up to {month.end}: {warning}"
                 earlier.append(meters)
                 start = str(month.end)
+
+    def close(self, flags: list[str], meters: list[str], plan: Plan) -> tuple[list[str], CompletedProcess[str]]:
+        """Also returns the closed meters. A former plan's meter is stopped if nobody sends its dimension any more."""
+        done = run("close", *flags, *(f"--meter={meter}" for meter in meters), "--", str(self.folder))
+        former = [meter for meter in meters if ":distinct:" in meter and meter not in plan.tiers]
+        if done.returncode == 0 or not former or "--stop-meter" not in done.stderr:
+            return meters, done
+        kept = [meter for meter in meters if meter not in former] or [PLACEHOLDER_METER]
+        return self.close([*flags, *(f"--stop-meter={meter}" for meter in former)], kept, plan)
 
     def unbilled_adjustment(self, end: str) -> Optional[str]:
         """A meter whose closed periods have changed since the last closing, which ends at `end`."""

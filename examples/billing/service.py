@@ -3,12 +3,13 @@
 Invariant: a command that fails raises an error with its cause, so a failure never looks like an absence of usage.
 """
 
+import contextlib
 import functools
 import json
 import re
 import subprocess
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import datetime
 from decimal import Decimal
 from typing import Any, Optional
@@ -35,14 +36,30 @@ def tenants() -> list[str]:
     return [json.loads(line)["tenant"] for line in done.stdout.split("\n") if line]
 
 
+@contextlib.contextmanager
+def listing(*arguments: str) -> Iterator[Iterator[dict[str, Any]]]:
+    """The output of `headcount readings`, which is stopped when the block ends."""
+    command = ["headcount", "readings", "--format=ndjson", "--consistency=strong", *arguments]
+    with tempfile.TemporaryFile("w+", encoding="utf-8") as errors:
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors) as process:
+
+            def readings() -> Iterator[dict[str, Any]]:
+                yield from map(json.loads, process.stdout or [])
+                if process.wait() != 0:
+                    errors.seek(0)
+                    raise ValueError(f"cannot list the readings: {errors.read().strip()}")
+
+            try:
+                yield readings()
+            finally:
+                process.kill()
+
+
 @functools.cache
-def is_sent(meter: str, start: str) -> bool:
-    """Whether any tenant has a reading of the meter from `start` on."""
-    question = [f"--meter={meter}", "--measure=count", f"--from={start}"]
-    done = run("usage", *question, "--format=ndjson", "--consistency=strong")
-    if done.returncode != 0:
-        raise ValueError(f"cannot read the meter {meter!r}: {done.stderr.strip()}")
-    return any(json.loads(line)["total"] != "0" for line in done.stdout.split("\n") if line)
+def is_sent(meter: str) -> bool:
+    """Whether any tenant has a reading of the meter."""
+    with listing(f"--meter={meter}") as readings:
+        return any(readings)
 
 
 def billable_meters(reading: dict[str, Any]) -> list[str]:
@@ -57,16 +74,10 @@ def billable_meters(reading: dict[str, Any]) -> list[str]:
 def used_meter(tenant: str, is_wanted: Callable[[str], bool], start: Optional[datetime], end: str) -> Optional[str]:
     """A wanted meter that the tenant used in the period. Reads from the newest reading on, until it finds one."""
     # The start is not a flag, because it may have expired.
-    command = ["headcount", "readings", "--format=ndjson", "--order=desc", "--consistency=strong", f"--to={end}"]
-    with tempfile.TemporaryFile("w+", encoding="utf-8") as errors:
-        with subprocess.Popen([*command, "--", tenant], stdout=subprocess.PIPE, stderr=errors) as listing:
-            for reading in map(json.loads, listing.stdout or []):
-                is_earlier = start is not None and timestamp(reading["time"]) < start
-                meter = next(filter(is_wanted, billable_meters(reading)), None)
-                if is_earlier or meter:
-                    listing.kill()
-                    return None if is_earlier else meter
-        if listing.returncode != 0:
-            errors.seek(0)
-            raise ValueError(f"cannot list the readings: {errors.read().strip()}")
+    with listing("--order=desc", f"--to={end}", "--", tenant) as readings:
+        for reading in readings:
+            if start is not None and timestamp(reading["time"]) < start:
+                break
+            if meter := next(filter(is_wanted, billable_meters(reading)), None):
+                return meter
     return None
