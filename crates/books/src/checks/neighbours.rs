@@ -70,7 +70,7 @@ fn conflict<'p>(own: &'p [Period], other: &'p [Period]) -> Option<(&'p str, [&'p
 ///
 /// One tenant's folder looks at its siblings only at first, because each customer may have one.
 /// A sibling may be of another service. Two siblings of all tenants divide nothing, so one is a
-/// copy or a trial, and gets a warning.
+/// copy or a trial. A copy of any folder shares its closed periods, so siblings get no warning.
 pub(crate) fn check(
     folder: &Path,
     manifest: &Manifest,
@@ -89,28 +89,23 @@ pub(crate) fn check(
         };
         let theirs = &last.tenants;
         let services = last.service.as_ref().zip(manifest.service.as_ref());
-        if !theirs.overlap(tenants)
-            || is_sibling && services.is_some_and(|(one, other)| one != other)
-        {
+        let is_of_other_service = services.is_some_and(|(one, other)| one != other);
+        let is_copy = *tenants == all && *theirs == all;
+        if !theirs.overlap(tenants) || is_sibling && (is_of_other_service || is_copy) {
             continue;
         }
         let periods = closings.iter().map(|closing| &closing.manifest.period);
         let periods = Vec::from_iter(periods.cloned());
         let books = format!("the books in \"{}\" ({theirs})", neighbour.display());
         if let Some((charge, [from, to])) = conflict(new, &periods) {
-            if is_sibling && *tenants == all && *theirs == all {
-                warnings.push(format!(
-                    "{books} already bill {charge:?} from {from} to {to}; invoice that time from \
-                     only one folder"
-                ));
-                continue;
-            }
             return Err(Error::Flags(format!(
                 "{books} already bill {charge:?} from {from} to {to}, so that usage would be \
                  billed twice, and nothing was closed. Leave that meter or that time to one \
                  folder; if nobody is invoiced from the other folder, move it elsewhere"
             )));
-        } else if let Some((charge, [from, to])) = conflict(closed, &periods) {
+        } else if let Some((charge, [from, to])) =
+            conflict(closed, &periods).filter(|_| !is_sibling)
+        {
             warnings.push(format!(
                 "{books} also bill {charge:?} from {from} to {to}, so that usage and its \
                  adjustments are billed twice; invoice them from only one folder, and make that \

@@ -148,7 +148,7 @@ async fn a_first_closing_refuses_what_a_sibling_of_the_same_service_bills() {
             .contains("billed twice")
     );
     assert_eq!(close(&node, "all/books", ""), (true, false));
-    assert_eq!(close(&node, "all/trial", ""), (true, true));
+    assert_eq!(close(&node, "all/trial", ""), (true, false));
 }
 
 #[tokio::test(flavor = "multi_thread")]
