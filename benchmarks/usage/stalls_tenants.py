@@ -132,9 +132,9 @@ def store(readings: Iterable[Json]) -> list[Request]:
     return posts("POST /readings", "first post", readings)
 
 
-def spend(variant: str, id: str, *limits: Json) -> Request:
+def spend(variant: str, id: str, *limits: Json, route: str = "POST /spend") -> Request:
     complete = [{"meter": METER, "max": 10**15} | limit for limit in limits]
-    return request("POST /spend", variant, encode(reading(id, limits=complete)))
+    return request(route, variant, encode(reading(id, limits=complete)))
 
 
 def tables(limits: Iterable[Json]) -> list[Request]:
@@ -323,6 +323,7 @@ def writes(tenant: Tenant) -> Iterator[Request]:
     yield from posts("POST /readings", "single", [reading(tenant.ids[0], values={"another": 1})])
     seats = {"measure": "distinct", "of": "user"}
     yield spend("", "spend", {"where": tenant.where}, seats, {"measure": "count"}, period(tenant.buckets))
+    yield spend("", "reservation", {"where": tenant.where}, period(tenant.buckets), route="POST /reserve")
 
 
 def deletions(tenant: Tenant) -> Iterator[Request]:
