@@ -58,7 +58,6 @@ pub(crate) async fn check_meters(
     }
     let billed = new.period.meter_names();
     let free = BTreeSet::from_iter(names.meters().filter(|meter| !billed.contains(&***meter)));
-    let bills_nothing = !billed.iter().any(|meter| names.has_meter(meter));
     let since = names.since.to_string();
     let mut warnings = Vec::new();
     for &meter in &billed {
@@ -75,7 +74,7 @@ pub(crate) async fn check_meters(
             continue;
         }
         let what = format!("no tenant has the meter {meter:?} (the nearest is {other:?})");
-        if is_hidden && (is_near || bills_nothing) {
+        if is_hidden {
             return Err(Error::Flags(format!(
                 "{what}, so nothing was closed; correct --meter, or confirm it with {}",
                 shell_flag("--ignore-meter", other)

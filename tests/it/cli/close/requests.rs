@@ -5,9 +5,7 @@
 use serde_json::json;
 
 use super::routes::widen;
-use super::{
-    Books, MAY, Node, assert_warns, by_value, exchange, items, listed, post, reading, recording,
-};
+use super::{Books, MAY, Node, by_value, exchange, items, listed, post, reading, recording};
 use crate::cli::load::{answer, server};
 
 /// Closes a period, and returns the request lines.
@@ -68,9 +66,10 @@ async fn other_tenants_are_consulted_before_a_name_is_called_a_typo() {
     }
     let typo = format!("{} --ignore-other-meters", first.replace("cost", "cots"));
     Books::new().refuses(node.url(), &typo, "is \"cost\"), so nothing was closed");
-    let unused = "--meter images --ignore-other-meters --tenant b";
-    let lenient = Books::new().close(node.url(), &format!("{MAY} {unused}"));
-    assert_warns(&lenient, "is \"seats\"); check --meter");
+    let unused = format!("{MAY} --meter images --ignore-other-meters --tenant b");
+    Books::new().refuses(node.url(), &unused, "confirm it with --ignore-meter seats");
+    let confirmed = Books::new().close(node.url(), &format!("{unused} --ignore-meter seats"));
+    assert_eq!(confirmed.stderr, "");
     let sent = requests(&node, &Books::new(), &first);
     assert!(!sent.concat().contains(" /meters?"), "{sent:?}");
 }
