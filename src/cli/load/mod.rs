@@ -103,7 +103,8 @@ pub(crate) enum LoadError {
         /// The error from the coordinator.
         error: Box<ClientError>,
     },
-    /// Items were rejected, and reported. With `--skip-invalid`, all others were loaded.
+    /// All files were read, and all items were loaded except the rejected ones, which were
+    /// reported.
     #[error("{0} {words} rejected", words = agree(*.0, "item was", "items were"))]
     Skipped(u64),
     /// All readings were acknowledged, but some lose against stored ones, or replace them by

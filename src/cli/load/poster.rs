@@ -17,6 +17,9 @@ use headcount_model::PostKind;
 use headcount_model::plural::counted;
 use indicatif::HumanCount;
 
+const REJECTED_ROWS: &str = "The rows named above were rejected, and the others were accepted. \
+    --skip-invalid continues after such rows.";
+
 /// Posts several batches concurrently.
 pub(super) struct Poster<'a> {
     client: PublicClient,
@@ -92,9 +95,7 @@ impl<'a> Poster<'a> {
                 Step::Done { refused, .. } => {
                     self.note_refused(part, &refused);
                     if !refused.is_empty() && !self.load.args.skip_invalid {
-                        self.has_failed.send_replace(true);
-                        self.load
-                            .fail(LoadError::Skipped(self.load.totals.refused.get()));
+                        return Err(ClientError::refused(422, REJECTED_ROWS.to_owned()));
                     }
                     break;
                 }

@@ -8,7 +8,7 @@ use std::process::{Child, ChildStdin, Stdio};
 use serde_json::{Value, json};
 
 use super::export::parsed;
-use super::load::{Server, accepted, file, server};
+use super::load::{Server, accepted, answer, file, server};
 use super::taking_back::User;
 use crate::node::{Node, headcount, lines};
 use headcount_testkit::{process, wait};
@@ -117,6 +117,20 @@ fn a_refused_load_of_items_posts_nothing_and_its_flag_repairs_it() {
         assert_eq!(posted(&service).len(), items, "{load}");
         service.requests.lock().clear();
     }
+}
+
+#[test]
+fn a_row_that_the_service_rejects_stops_the_load_and_the_summary_says_so() {
+    let receipt = r#"{"accepted":1,"errors":[{"index":0,"detail":"no"}]}"#;
+    let service = server(move |_, _| answer("200 OK", "", receipt));
+    let user = User::of(&service.url);
+    user.write("rows", "id,tenant\n1,a\n2,a\n3,a\n4,a\n");
+    let stopped = user.fails("load rows --batch-items 2 --connections 1", "line 2: no");
+    assert!(
+        stopped.stdout.starts_with("Stopped after 1 item"),
+        "{stopped:?}"
+    );
+    assert_eq!(posted(&service).len(), 2);
 }
 
 #[test]
