@@ -1,20 +1,17 @@
-//! Events through RabbitMQ, and the agreement of an upgraded cluster to their batches.
+//! Events through RabbitMQ.
 //!
-//! Invariant: the checker accepts every answer about usage, and no counter gets events before all
-//! have announced that they read them.
+//! Invariant: the checker accepts every answer about usage.
 
 use std::path::Path;
 
-use headcount_log::wire::VERSION_READ_MAX;
 use headcount_testkit::checker::{METERED, ORIGIN_S, QUARTER_S};
 use headcount_testkit::cluster::ending;
-use lapin::options::ExchangeDeleteOptions;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, Setup};
 use crate::invariant_checker::Load;
-use crate::node::{ApiResponse, items, run};
+use crate::node::{ApiResponse, run};
 use crate::wait;
 
 async fn post_event(cluster: &mut Cluster, id: &str) -> ApiResponse {
@@ -103,42 +100,16 @@ fn close(cluster: &mut Cluster, books: &Path, flags: &str) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgraded_cluster_takes_events_once_every_counter_was_heard() {
+async fn events_that_wait_for_their_counters_have_windows_and_cohorts() {
     let mut cluster = Cluster::prepare(Setup::new().counters(&["c1", "c2"]).patient());
     cluster.start_coordinators();
-    // A new cluster waits for no counter.
-    post_until(&mut cluster, "ann", "token").await;
-
-    // Earlier releases found a cluster without the marker.
-    cluster.coordinator(0).process.kill();
-    let url = cluster.amqp_url();
-    let connection = lapin::Connection::connect(&url, Default::default()).await;
-    let connection = connection.unwrap();
-    let channel = connection.create_channel().await.unwrap();
-    let marker = format!("headcount.format.{VERSION_READ_MAX}");
-    let deleted = channel.exchange_delete(marker.into(), ExchangeDeleteOptions::default());
-    deleted.await.unwrap();
-    cluster.coordinator(0).process.restart();
-    cluster.start_counter("c1", &[]);
-    let refused = post_until(&mut cluster, "refused", "not heard: c2.").await;
-    refused.assert_problem(503, "older-counter");
-    let expire = cluster.coordinator(0).process.url() + "/expire?before=2025-05-01&tz=UTC";
-    let expiry = ApiResponse::of(cluster.http.post(expire)).await;
-    expiry.assert_problem(503, "older-counter");
-    cluster.post_surely(0, &items("asd", 0, 10)).await;
-    cluster.start_counter("c2", &[]);
-    post_until(&mut cluster, "bob", "token").await;
-
-    // The agreement outlives every process.
-    cluster
-        .members()
-        .for_each(|(_, member)| member.process.kill());
-    cluster.coordinator(0).process.restart();
-    post_until(&mut cluster, "cy", "token").await;
-    for name in ["c1", "c2"] {
-        cluster.counter(name).process.restart();
+    for id in ["ann", "bob", "cy"] {
+        post_until(&mut cluster, id, "token").await;
     }
-    assert_eq!(cluster.exact_count(0, "asd", "").await, 13);
+    for name in ["c1", "c2"] {
+        cluster.start_counter(name, &[]);
+    }
+    assert_eq!(cluster.exact_count(0, "asd", "").await, 3);
     let usage = "/items/asd/usage?from=2025-05-01&timeout_ms=30000";
     assert_eq!(cluster.get(0, usage).await.json["total"], 3);
     // These have a path of their own between nodes.

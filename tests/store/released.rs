@@ -265,16 +265,10 @@ fn ingested(dir: &Path, name: &str) -> DiskStore {
             }
         }
     }
-    // So a counter of that release can still catch up from this one. Release 0.4 is the exception:
-    // its version 4 is written as 5, which also changes the checksums of the last frame.
+    // Only the version differs, and with it the checksums of the last frame. Release 0.11 reads 6.
     let encoded = encoded_snapshot(&store);
-    let mut same = 0..released.len();
-    if released[4] == 4 {
-        assert_eq!((encoded[4], encoded.len()), (5, released.len()));
-        same = 5..released.len() - END_FRAME_BYTES;
-    } else {
-        assert_eq!(encoded.len(), released.len());
-    }
+    assert_eq!((encoded[4], encoded.len()), (6, released.len()));
+    let same = 5..released.len() - END_FRAME_BYTES;
     assert!(
         encoded[same.clone()] == released[same],
         "the bytes of a snapshot"

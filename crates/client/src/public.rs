@@ -110,7 +110,7 @@ pub struct CounterStatus {
     /// Whether an `unreachable` counter runs, and is only late because of a backlog.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub busy: bool,
-    /// Whether the counter waits for the history of a backup. Nodes of 0.10 do not tell.
+    /// Whether the counter waits for the history of a backup.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub not_restored: bool,
 }

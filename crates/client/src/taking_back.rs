@@ -47,7 +47,7 @@ pub struct CounterPurge {
     pub keys_left: u64,
     /// Why the counter has not purged.
     pub problem: Option<String>,
-    /// Whether that problem is a lack of disk space. Nodes of 0.10 do not tell.
+    /// Whether that problem is a lack of disk space.
     #[serde(default)]
     pub lacks_space: bool,
 }

@@ -19,8 +19,7 @@ const READINGS_PATH: &str = "readings/voids/look-up";
 const PAGE_METERS_MAX: usize = 1 << 18;
 const PAGE_METERS_MIN: usize = 1 << 8;
 
-const NEEDS_UPGRADE: &str = "the release of the service can't look ids up for a void yet, so \
-    upgrade it; or the URL is not that of a coordinator, or a proxy hides the path";
+const NO_LOOKUP: &str = "the URL is not that of a coordinator, or a proxy hides the path";
 
 /// An item that is about to be voided.
 #[derive(Debug, Clone, Serialize)]
@@ -134,7 +133,7 @@ impl PublicClient {
             ..
         }) = &mut found
         {
-            NEEDS_UPGRADE.clone_into(detail);
+            NO_LOOKUP.clone_into(detail);
         }
         match found? {
             Found { items, exact: true } if items.len() == ids => Ok(items),

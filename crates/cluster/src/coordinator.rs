@@ -18,6 +18,7 @@ use headcount_coordinator::{
     Coordinator, CoordinatorOptions, LogState, MaintainOptions, Moving, Neighbour, ReportedState,
     Sentinels,
 };
+use headcount_log::wire::VERSION_RESERVATIONS;
 use headcount_log_amqp::{
     AcrossPartitions, AmqpLog, AmqpOptions, AmqpRole, Announcement, HeardNode, LogStatus,
     NamedCounters, Nodes, Presence, Role, SpendLock, confirmed, running_service,
@@ -112,7 +113,6 @@ impl CoordinatorNode {
             &supervisor,
         );
         coordinator.share_log();
-        coordinator.set_agreement(log.status().borrow().agreement.clone());
         coordinator.set_former(former.clone());
         let membership = Membership {
             coordinator: coordinator.clone(),
@@ -371,6 +371,7 @@ fn neighbour(heard: &HeardNode) -> Option<Neighbour> {
         epoch,
         named: node.named.clone(),
         reaches: node.reaches.clone(),
+        knows_estimates: node.wire_version >= VERSION_RESERVATIONS,
     })
 }
 
@@ -390,7 +391,6 @@ async fn follow_log(
                     state.queue_messages = Some(*messages);
                 });
             }
-            coordinator.set_agreement(status.agreement.clone());
             log_state(&status, *alarm.borrow_and_update(), queue_messages_max)
         };
         if state != coordinator.log_state() {

@@ -28,7 +28,7 @@ pub use write::admission::{AdmissionLimits, LogOutage, LogState, Sender};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use headcount_log::{Agreement, Log};
+use headcount_log::Log;
 use headcount_model::{GroupedItems, Growth};
 use headcount_replication::{BarrierEpochs, Epoch, Sequence};
 use headcount_rpc::{ListedQuery, Replica};
@@ -160,12 +160,6 @@ impl Coordinator {
     /// far behind.
     pub fn set_log_state(&self, state: LogState) {
         self.inner.writer.admission.lock().log = state;
-    }
-
-    /// Sets which batch formats the log may carry (initially all). A post that needs a newer format
-    /// is rejected.
-    pub fn set_agreement(&self, agreement: Agreement) {
-        self.inner.writer.admission.lock().agreement = agreement;
     }
 
     /// The state of the log.

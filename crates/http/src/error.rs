@@ -283,7 +283,6 @@ impl Problem {
     pub(crate) fn of_change(error: WriteError) -> Self {
         let detail = format!("The request was not completed: {error}. It is safe to resend it.");
         match error {
-            WriteError::OlderCounter(_) | WriteError::FormatUnknown => error.into(),
             WriteError::DiskFull => Self::disk_full(format!(
                 "This attempt was refused: {error}. Free some space, or purge erased tenants, \
                  then resend the request."
@@ -380,12 +379,8 @@ impl From<WriteError> for Problem {
             WriteError::CountersLag(_) => Self::counters_lag(format!(
                 "No items were accepted: {error}. Resend the request later; see GET /counters."
             )),
-            WriteError::OlderCounter(_) => Self::older_counter(format!(
-                "Nothing was accepted: {error}. Upgrade and start them, or remove counters that \
-                 are gone, then resend the request."
-            )),
-            WriteError::FormatUnknown => Self::not_ready(format!(
-                "Nothing was accepted: {error}. Resend the request in a few seconds."
+            WriteError::OlderCoordinator(_) => Self::older_counter(format!(
+                "Nothing was accepted: {error}. Upgrade it, then resend the request."
             )),
             WriteError::DiskFull => Self::disk_full(format!(
                 "No items were accepted: {error}. Resend the request; posts are accepted again \

@@ -11,11 +11,9 @@
 //! - The log also reports its own state as deliveries ([`Delivered`]), which are acknowledged in
 //!   the same way: the log acts on them only after the counter's store has recorded them.
 
-mod agreement;
 mod local;
 pub mod wire;
 
-pub use agreement::Agreement;
 pub use local::{LocalDeliveries, LocalLog, local};
 pub use wire::{batch_bytes, parts, tenant_bytes};
 

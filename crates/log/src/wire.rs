@@ -58,20 +58,20 @@ const VERSION: u8 = 1;
 const VERSION_NAMING: u8 = 2;
 
 /// The format version of batches with events.
-pub const VERSION_EVENTS: u8 = 3;
+const VERSION_EVENTS: u8 = 3;
 
 /// The format version of batches with voids, or with marks of erased tenants.
-pub const VERSION_DELETIONS: u8 = 4;
+const VERSION_DELETIONS: u8 = 4;
 
 /// The format version of batches with readings or their voids.
-pub const VERSION_READINGS: u8 = 5;
+const VERSION_READINGS: u8 = 5;
 
 /// The format version of batches with the ids of readings, or with readings beyond the limits of
 /// release 0.4.
-pub const VERSION_EXTENDED: u8 = 6;
+const VERSION_EXTENDED: u8 = 6;
 
 /// The format version of batches with a horizon.
-pub const VERSION_HORIZON: u8 = 7;
+const VERSION_HORIZON: u8 = 7;
 
 /// The format version of batches with the estimates or the releases of reservations.
 pub const VERSION_RESERVATIONS: u8 = 8;
@@ -167,32 +167,19 @@ pub fn parts(tenants: &[TenantItems], bytes_max: usize) -> Vec<Vec<TenantItems>>
     parts
 }
 
-/// The format version of a batch with this acceptance. A counter that does not support the version
-/// halts at the batch.
-fn version_of(acceptance: Option<&Acceptance>) -> u8 {
-    match acceptance.map(|accepted| &accepted.completes) {
-        Some(Completes::Named(_)) => VERSION_NAMING,
-        _ => VERSION,
-    }
-}
-
-/// The format version of a batch with this content.
+/// The lowest format version that can express a batch with this content.
 fn version_for(items: &[TenantItems], acceptance: Option<&Acceptance>) -> u8 {
-    version_to_agree(items).unwrap_or_else(|| version_of(acceptance))
-}
-
-/// The format version that these items require; `None` if every release can read them.
-#[inline]
-pub fn version_to_agree(items: &[TenantItems]) -> Option<u8> {
+    let completes = acceptance.map(|accepted| &accepted.completes);
     match first_kind(items) {
-        GroupKind::Ids => None,
-        _ if has_provisional(items) => Some(VERSION_RESERVATIONS),
-        GroupKind::Horizon => Some(VERSION_HORIZON),
-        _ if has_extended(items) => Some(VERSION_EXTENDED),
-        GroupKind::ReadingIds | GroupKind::Readings => Some(VERSION_READINGS),
-        _ if has_readings(items) => Some(VERSION_READINGS),
-        GroupKind::Mark | GroupKind::Voids => Some(VERSION_DELETIONS),
-        GroupKind::Sightings => Some(VERSION_EVENTS),
+        GroupKind::Ids if matches!(completes, Some(Completes::Named(_))) => VERSION_NAMING,
+        GroupKind::Ids => VERSION,
+        _ if has_provisional(items) => VERSION_RESERVATIONS,
+        GroupKind::Horizon => VERSION_HORIZON,
+        _ if has_extended(items) => VERSION_EXTENDED,
+        GroupKind::ReadingIds | GroupKind::Readings => VERSION_READINGS,
+        _ if has_readings(items) => VERSION_READINGS,
+        GroupKind::Mark | GroupKind::Voids => VERSION_DELETIONS,
+        GroupKind::Sightings => VERSION_EVENTS,
     }
 }
 

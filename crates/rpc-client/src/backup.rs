@@ -37,8 +37,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a plan, for which a coordinator asks all counters.
 pub(crate) const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 
-const NO_PLAN: &str = "HTTP status 404: no node of release 0.10 or later has this URL, or a proxy \
-    hides its internal paths; name the service or one of its coordinators by --url";
+const NO_PLAN: &str = "HTTP status 404: no node has this URL, or a proxy hides its \
+    internal paths; name the service or one of its coordinators by --url";
 
 /// Asks one node for backups. Its errors say whether waiting can help.
 #[derive(Debug, Clone, Copy)]

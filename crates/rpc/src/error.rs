@@ -1,6 +1,6 @@
 //! Why a counter gives no answer.
 //!
-//! Invariant: the variants that are serialized are those that release 0.10 decodes.
+//! Invariant: the variants that are serialized are those that release 0.11 decodes.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -1,6 +1,6 @@
 //! What an answer must cover, and what it covers.
 //!
-//! Invariant: the JSON of these types is that of release 0.10, whose nodes run beside later ones.
+//! Invariant: the JSON of these types is that of release 0.11, whose nodes run beside later ones.
 
 use std::time::Duration;
 

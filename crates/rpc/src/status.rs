@@ -44,7 +44,7 @@ pub struct Status {
     /// once it is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doubt: Option<String>,
-    /// Whether `doubt` is that the counter waits for a backup's history. 0.10 does not tell.
+    /// Whether `doubt` is that the counter waits for a backup's history.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub not_restored: bool,
     /// Time since `doubt` was reported, in milliseconds.

@@ -400,8 +400,6 @@ fn a_hidden_path_is_named() {
     for line in ["void a 1", "purge"] {
         User::of(&fake.url).fails(line, "a proxy hides the path");
     }
-    // Release 0.10 lacks the look-up.
-    User::of(&fake.url).fails("void a 1", "upgrade it");
 }
 
 #[test]

@@ -47,6 +47,8 @@ pub struct Neighbour {
     /// The counters whose queues receive every batch that it appends; `None` if it does not
     /// report them.
     pub reaches: Option<Vec<String>>,
+    /// Whether its release tells the estimates of reservations from other readings.
+    pub knows_estimates: bool,
 }
 
 /// Why the last batch of an epoch may still arrive.
@@ -156,6 +158,14 @@ impl Neighbours {
         (!remaining.is_zero()).then_some(MayCome::ListeningTooShort { remaining })
     }
 
+    /// The URL of a coordinator that does not know estimates, and that announced itself within
+    /// [`LIVE_SILENCE_MAX`].
+    pub(crate) fn without_estimates(&self) -> Option<&str> {
+        let mut older = self.nodes.iter().filter(|node| !node.knows_estimates);
+        let live = older.find(|node| node.seen_at.elapsed() < LIVE_SILENCE_MAX)?;
+        Some(&live.url)
+    }
+
     /// The URLs of the coordinators, other than that of `own`, that announced themselves within
     /// [`LIVE_SILENCE_MAX`]; `None` if this node may have missed one.
     pub(crate) fn live_coordinator_urls(&self, own: Epoch) -> Option<BTreeSet<String>> {
@@ -183,7 +193,21 @@ mod tests {
             epoch,
             named: Vec::new(),
             reaches: None,
+            knows_estimates: true,
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_older_coordinator_counts_until_it_falls_silent() {
+        let older = Neighbour {
+            knows_estimates: false,
+            ..node("k0", OTHER, Instant::now())
+        };
+        let mut neighbours = Neighbours::default();
+        neighbours.note(OWN, vec![node("k1", OWN, Instant::now()), older]);
+        assert_eq!(neighbours.without_estimates(), Some("http://k0"));
+        tokio::time::advance(LIVE_SILENCE_MAX).await;
+        assert_eq!(neighbours.without_estimates(), None);
     }
 
     fn appends(epoch: Epoch, seen_at: Instant) -> Neighbour {

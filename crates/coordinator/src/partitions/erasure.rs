@@ -14,7 +14,6 @@ use thiserror::Error;
 use super::PartitionedCoordinator;
 use crate::membership::erased::KnownErased;
 use crate::{Receipt, WriteError};
-use headcount_log::wire::VERSION_DELETIONS;
 use headcount_model::{
     ERASED_TENANTS_MAX, ErasedTenants, Partition, PurgeProgress, TenantItems, TenantName,
 };
@@ -302,7 +301,7 @@ impl PartitionedCoordinator {
     /// Each counter first applies everything that was acknowledged before the call.
     ///
     /// # Errors
-    /// If a node is not upgraded, or if appending a barrier or a missing mark fails.
+    /// If appending a barrier or a missing mark fails.
     pub async fn purge(&self) -> Result<Vec<CounterPurge>, WriteError> {
         self.begin_purge(&ErasureRequest::Purge).await
     }
@@ -316,7 +315,6 @@ impl PartitionedCoordinator {
     }
 
     async fn begin_purge(&self, request: &ErasureRequest) -> Result<Vec<CounterPurge>, WriteError> {
-        self.check_format(VERSION_DELETIONS)?;
         // Purge even if a full disk rejects a missing mark: the purge may free the space for it.
         let refused = match self.write_marks(&self.missing_marks().await).await {
             Err(error @ (WriteError::DiskFull | WriteError::PartlyRejected)) => Err(error),

@@ -9,7 +9,6 @@ use futures_util::future::join_all;
 
 use super::PartitionedCoordinator;
 use crate::{Coordinator, Read, ReadError, ReadOptions, Receipt, WriteError};
-use headcount_log::wire::VERSION_HORIZON;
 use headcount_model::{Horizon, MeterQuestion, TenantItems};
 use headcount_rpc::{ListedQuery, MeterQuery, ReadRequirement};
 
@@ -41,14 +40,6 @@ async fn horizon_of(part: &Coordinator) -> Option<Horizon> {
 }
 
 impl PartitionedCoordinator {
-    /// Checks that all nodes can read a horizon.
-    ///
-    /// # Errors
-    /// [`WriteError::OlderCounter`] or [`WriteError::FormatUnknown`].
-    pub fn check_expiry(&self) -> Result<(), WriteError> {
-        self.check_format(VERSION_HORIZON)
-    }
-
     /// Durably raises every partition's horizon to at least `horizon`. Idempotent.
     ///
     /// # Errors

@@ -13,7 +13,6 @@ use crate::pacing::backlog::Priority;
 use crate::pacing::{Paced, Pacer};
 use crate::write::admission::{Submitter, Ticket};
 use crate::{Receipt, Sender, WriteError};
-use headcount_log::wire::version_to_agree;
 use headcount_model::{GroupedItems, Partition, item_count};
 use headcount_replication::{Epoch, Token, TokenEntries};
 use headcount_telemetry as telemetry;
@@ -97,9 +96,6 @@ impl PartitionedCoordinator {
         timeout: Duration,
         pacer: Option<&Pacer>,
     ) -> Result<Receipt, WriteError> {
-        if let Some(version) = version_to_agree(&items) {
-            self.check_format(version).inspect_err(count_rejected)?;
-        }
         // Boxed, because these futures would enlarge the future of every post.
         if item_count(&items) > WHOLE_ITEMS_MAX {
             return Box::pin(self.write_large(submitter, items, timeout, pacer)).await;
@@ -170,13 +166,6 @@ impl PartitionedCoordinator {
                 count_rejected(error);
             }
         })
-    }
-
-    /// Checks that all partitions may carry batches of this format, so that whether a post is
-    /// rejected does not depend on its ids.
-    pub(crate) fn check_format(&self, version: u8) -> Result<(), WriteError> {
-        let mut writers = self.parts.iter().map(|part| &part.inner.writer);
-        writers.try_for_each(|writer| writer.admission.lock().check_format(version))
     }
 }
 

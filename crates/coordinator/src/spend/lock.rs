@@ -228,7 +228,7 @@ impl LockedTurn<'_> {
         // The next barrier may begin during a confirmation.
         drop(self);
         let is_final = match written {
-            // A successor of release 0.10 ignores pledges, and sees only appends that have ended.
+            // A replaced broker has lost the pledge, so a successor there may miss this append.
             Ok(_) => is_recent().await,
             // Until the withdrawal is confirmed, a successor may store what was rejected here.
             Err(_) => cluster.is_confirmed(number).await,

@@ -26,7 +26,6 @@ use super::sweep::{Sweeper, release_overdue};
 use super::turn::{self, Decided, SpendError};
 use crate::write::admission::{Submitter, Ticket};
 use crate::{PartitionedCoordinator, Sender, WriteError};
-use headcount_log::wire::VERSION_RESERVATIONS;
 use headcount_model::{GroupedItems, Horizon, TenantName, TenantSpan};
 use headcount_replication::Token;
 use headcount_rpc::SpendForwarder;
@@ -151,7 +150,7 @@ impl<B: Backend> Spends<B> {
         if self.is_closed() {
             return Err(SpendError::not_holder());
         }
-        self.check_format(&spend)?;
+        self.check_peers(&spend)?;
         let bytes = spend.bytes();
         let (ticket, timeout) = admit(self.backend.coordinator(), spender.sender, &spend, bytes)
             .map_err(SpendError::Write)?;
@@ -170,17 +169,19 @@ impl<B: Backend> Spends<B> {
         }
     }
 
-    /// Rejects a reservation until all nodes know estimates. A holder of release 0.11 would store
-    /// one as a reading, and here it would fail the other spends of its turn.
-    pub(super) fn check_format(&self, spend: &Spend) -> Result<(), SpendError> {
+    /// Rejects a reservation while a coordinator of release 0.11 runs. That coordinator would add
+    /// the estimate to its sums, and as the lock's holder would store it as an ordinary reading.
+    pub(super) fn check_peers(&self, spend: &Spend) -> Result<(), SpendError> {
         if !spend.version.is_provisional() {
             return Ok(());
         }
-        let agreed = self
-            .backend
-            .coordinator()
-            .check_format(VERSION_RESERVATIONS);
-        agreed.map_err(SpendError::Write)
+        let first = &self.backend.coordinator().parts()[0];
+        match first.inner.members.neighbours.lock().without_estimates() {
+            Some(url) => Err(SpendError::Write(WriteError::OlderCoordinator(
+                url.to_owned(),
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn enqueue(self: &Arc<Self>, waiting: Waiting) -> Result<(), WriteError> {

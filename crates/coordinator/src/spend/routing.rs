@@ -46,7 +46,7 @@ impl<B: Backend> Spends<B> {
         if let Some(cluster) = &self.cluster
             && cluster.lock.tenure().is_none()
         {
-            self.check_format(&spend)?;
+            self.check_peers(&spend)?;
             let bytes = spend.bytes();
             let place = self.outbound.enter(spend.tenant(), bytes);
             let place = place.map_err(SpendError::Write)?;

@@ -557,9 +557,9 @@ fn each_spend_of_a_turn_chooses_whether_its_id_is_stored() {
     assert_eq!(hashes.collect::<BTreeSet<_>>().len(), 3);
 }
 
-/// Release 0.10 rejects any further field.
+/// Release 0.11 rejects any further field.
 #[test]
-fn a_forwarded_spend_has_the_body_of_release_0_10() {
+fn a_forwarded_spend_has_the_body_of_release_0_11() {
     let spend = unlimited("a", false);
     let version = String::from_utf8(Message::encode(&spend.version)).expect("JSON");
     let message = spend.to_message(None);

@@ -30,6 +30,7 @@ impl World {
             epoch,
             named: Vec::new(),
             reaches: None,
+            knows_estimates: true,
         }
     }
 

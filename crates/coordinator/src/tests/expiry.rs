@@ -1,10 +1,9 @@
-//! Tests of counters that differ in their horizon or their release.
+//! Tests of counters that differ in their horizon.
 //!
 //! Invariant: a refusal outranks every answer that the read has received.
 
 use super::scans::meter_query;
 use super::*;
-use headcount_log::Agreement;
 use headcount_model::{Aggregate, Horizon};
 
 const HORIZON: Horizon = Horizon::at_ms(1 << 40);
@@ -15,7 +14,6 @@ async fn a_counter_that_missed_the_expiry_does_not_answer_for_the_others() {
     for informed in 0..3 {
         let world = World::new(3);
         world.start().await;
-        world.coordinator.set_agreement(Agreement::COMPLETE);
         let all = PartitionedCoordinator::from(world.coordinator.clone());
         world.reach(&[informed]);
         all.expire(HORIZON).await.expect("durable");
@@ -29,21 +27,4 @@ async fn a_counter_that_missed_the_expiry_does_not_answer_for_the_others() {
             world.post(1).await;
         }
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_node_prevents_an_expiry_but_not_a_read_of_the_horizon() {
-    let world = World::new(1);
-    world.start().await;
-    let awaited = vec!["c0".to_owned()];
-    world.coordinator.set_agreement(Agreement {
-        version: 6,
-        awaited,
-    });
-    let all = PartitionedCoordinator::from(world.coordinator.clone());
-    let refused = Err(WriteError::OlderCounter("c0".into()));
-    assert_eq!(all.check_expiry(), refused);
-    assert_eq!(all.expire(HORIZON).await.map(drop), refused);
-    let read = all.horizon(&SESSION).await.expect("an answer");
-    assert_eq!((read.value, read.exact), (Horizon::NONE, true));
 }

@@ -1,13 +1,10 @@
-//! Tests of events, and of reads of usage, which take a counter longer than their timeout.
+//! Tests of reads of usage, which take a counter longer than their timeout.
 //!
 //! Invariant: see [`reads`](super::reads).
 
 use super::scripted::SCAN_TIME;
 use super::*;
-use headcount_model::{
-    Aggregate, CheckedTenant, GroupName, Measure, MeterPageQuery, MeterQuestion, Period, Quarter,
-    Version,
-};
+use headcount_model::{Aggregate, Measure, MeterPageQuery, MeterQuestion, Period, Quarter};
 use headcount_rpc::{MeterQuery, Scanned, UsageQuery};
 
 async fn total(world: &World) -> Result<(u64, bool), ReadError> {
@@ -121,60 +118,6 @@ async fn a_quick_query_that_no_counter_covers_waits_once() {
         world.counters.iter().for_each(|counter| counter.set(mode));
         assert_eq!(look_up(world.coordinator.clone().into()).await, expected);
         assert!(world.began.elapsed() < Duration::from_millis(1_500));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn events_and_deletions_are_rejected_until_all_nodes_have_agreed() {
-    let world = World::new(1);
-    let coordinator = PartitionedCoordinator::from(world.coordinator.clone());
-    let mut events = items(1);
-    events[0].tenant = tenant().sightings(Quarter::FIRST);
-    let names = vec!["c0".to_owned(), "k1".to_owned()];
-    for (version, awaited, outcome) in [
-        (0, Vec::new(), Err(WriteError::FormatUnknown)),
-        (0, names, Err(WriteError::OlderCounter("c0, k1".into()))),
-        (3, Vec::new(), Ok(())),
-        (4, Vec::new(), Ok(())),
-    ] {
-        let agreement = headcount_log::Agreement { version, awaited };
-        world.coordinator.set_agreement(agreement);
-        assert_eq!(
-            coordinator.write(events.clone().into()).await.map(drop),
-            outcome
-        );
-        let voids = headcount_model::GroupedItems::from(items(1)).into_voids();
-        assert_eq!(coordinator.write(voids).await.is_ok(), version == 4);
-        assert_eq!(coordinator.erase(&tenant()).await.is_ok(), version == 4);
-        assert_eq!(coordinator.erased().is_some(), version == 4);
-        assert!(coordinator.write(items(2).into()).await.is_ok());
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn readings_with_ids_wait_for_their_format_and_never_lose_the_ids() {
-    let world = World::new(1);
-    let coordinator = PartitionedCoordinator::from(world.coordinator.clone());
-    let reading = |dimension_bytes: usize| {
-        let mut dimensions = [("d", "x".repeat(dimension_bytes))];
-        let version = Version::new((0, 1 << 40), &mut [("m", 1.into())], &mut dimensions);
-        let mut items = items(1);
-        let tenant = CheckedTenant::new("t").expect("valid");
-        items[0].tenant = GroupName::of_reading(tenant, &version.expect("valid"), Some("1"));
-        items.into()
-    };
-    let names = vec!["c0".to_owned()];
-    for (version, awaited) in [(5, Some(names)), (6, None)] {
-        world.coordinator.set_agreement(headcount_log::Agreement {
-            version,
-            awaited: awaited.clone().unwrap_or_default(),
-        });
-        for bytes in [128, 129] {
-            assert_eq!(
-                coordinator.write(reading(bytes)).await.is_ok(),
-                version == 6
-            );
-        }
     }
 }
 

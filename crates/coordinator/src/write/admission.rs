@@ -16,7 +16,6 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::WriteError;
-use headcount_log::Agreement;
 use headcount_model::{ITEM_HASH_BYTES, TenantItems};
 
 /// How many times as much as stays free of a limit one sender may hold.
@@ -157,7 +156,6 @@ pub(crate) struct Admission {
     /// `false` once the process shuts down: everything is rejected.
     pub is_open: bool,
     pub log: LogState,
-    pub agreement: Agreement,
 }
 
 impl Admission {
@@ -172,7 +170,6 @@ impl Admission {
             oversized_bytes: 0,
             is_open: true,
             log: LogState::default(),
-            agreement: Agreement::COMPLETE,
         }
     }
 
@@ -185,16 +182,6 @@ impl Admission {
             return Err(WriteError::LogBlocked);
         }
         Ok(())
-    }
-
-    /// Checks whether the log may carry batches of this format.
-    pub(crate) fn check_format(&self, needed: u8) -> Result<(), WriteError> {
-        let Agreement { version, awaited } = &self.agreement;
-        match (needed <= *version, awaited.is_empty()) {
-            (true, _) => Ok(()),
-            (false, true) => Err(WriteError::FormatUnknown),
-            (false, false) => Err(WriteError::OlderCounter(awaited.join(", "))),
-        }
     }
 
     /// Admits a post of `bytes`, which must be released later, or rejects it without a change.

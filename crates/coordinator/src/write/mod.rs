@@ -45,13 +45,9 @@ pub enum WriteError {
     /// Rejected: the named counter is too far behind.
     #[error("the counter {0} is too far behind")]
     CountersLag(String),
-    /// Rejected: the post needs a batch format that the named nodes have not announced.
-    #[error("these nodes run an earlier release, or are not heard: {0}")]
-    OlderCounter(String),
-    /// Rejected: it is not known yet whether all nodes can read the batch format that the post
-    /// needs.
-    #[error("this node does not know yet which releases the others run")]
-    FormatUnknown,
+    /// Rejected: the coordinator at this URL would take an estimate for an ordinary reading.
+    #[error("the coordinator at {0} runs release 0.11, which does not know reservations")]
+    OlderCoordinator(String),
     /// Rejected: the disk is full.
     #[error("the disk is full")]
     DiskFull,
@@ -78,8 +74,7 @@ impl WriteError {
             | Self::Closed
             | Self::LogBlocked
             | Self::CountersLag(_)
-            | Self::OlderCounter(_)
-            | Self::FormatUnknown
+            | Self::OlderCoordinator(_)
             | Self::DiskFull => true,
             Self::TooLarge(_) | Self::PartlyRejected | Self::TimedOut | Self::LogEnded => false,
         }
@@ -91,7 +86,7 @@ impl WriteError {
         Self::Closed,
         Self::LogBlocked,
         Self::CountersLag(String::new()),
-        Self::OlderCounter(String::new()),
+        Self::OlderCoordinator(String::new()),
         Self::DiskFull,
         Self::TooLarge(0),
         Self::PartlyRejected,
@@ -115,7 +110,7 @@ impl WriteError {
             Self::Closed => "closed",
             Self::LogBlocked => "log_blocked",
             Self::CountersLag(_) => "counters_lag",
-            Self::OlderCounter(_) | Self::FormatUnknown => "older_counter",
+            Self::OlderCoordinator(_) => "older_counter",
             Self::DiskFull => "disk_full",
             Self::TooLarge(_) => "too_large",
             Self::PartlyRejected => "partly_rejected",

@@ -9,10 +9,9 @@ use std::collections::VecDeque;
 use super::encode::checksum;
 use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
-    POSITION_BYTES_MAX, PREAMBLE_BYTES, Part, RANGES_MAX, SnapshotError, VERSION, VERSION_DATED,
-    VERSION_DELETIONS, VERSION_EXTENDED, VERSION_HORIZON, VERSION_READINGS, VERSION_RESERVATIONS,
+    POSITION_BYTES_MAX, PREAMBLE_BYTES, Part, RANGES_MAX, SnapshotError, VERSION_RESERVATIONS,
 };
-use headcount_model::{Fields, GroupKind, GroupName, ItemHash, SolePartition};
+use headcount_model::{Fields, GroupName, ItemHash, SolePartition};
 use headcount_replication::{Epoch, EpochPosition, Position, Sequence, Sequences};
 
 /// Decodes the bytes of a snapshot, pushed in pieces of any size, into its parts.
@@ -30,7 +29,6 @@ pub struct SnapshotDecoder {
     frame: u64,
     all: crc32fast::Hasher,
     preamble_read: bool,
-    version: u32,
     stage: Stage,
     tenants: u64,
     items: u64,
@@ -166,9 +164,9 @@ impl SnapshotDecoder {
             return Ok(false);
         };
         let mut fields = Fields(&preamble[MAGIC.len()..]);
-        self.version = u32::from_le_bytes(fields.take()?);
-        if !(VERSION..=VERSION_RESERVATIONS).contains(&self.version) {
-            return Err(SnapshotError::Version(self.version));
+        let version = u32::from_le_bytes(fields.take()?);
+        if !(1..=VERSION_RESERVATIONS).contains(&version) {
+            return Err(SnapshotError::Version(version));
         }
         self.all.update(preamble);
         self.taken = PREAMBLE_BYTES;
@@ -225,26 +223,6 @@ impl SnapshotDecoder {
     fn read_keys(&mut self, fields: &mut Fields<'_>) -> Result<(), SnapshotError> {
         loop {
             let (group, hashes) = fields.take_tenant()?;
-            let (needed, rule) = match group.kind() {
-                GroupKind::Horizon => (VERSION_HORIZON, "only version 6 has a horizon"),
-                GroupKind::Mark | GroupKind::Voids => {
-                    (VERSION_DELETIONS, "only version 3 has voids and marks")
-                }
-                GroupKind::Sightings => (VERSION_DATED, "version 1 has no sightings"),
-                GroupKind::Readings if group.is_provisional() => {
-                    (VERSION_RESERVATIONS, "only version 7 has reservations")
-                }
-                GroupKind::Readings if group.is_extended() => {
-                    (VERSION_EXTENDED, "only version 5 has extended readings")
-                }
-                GroupKind::ReadingIds | GroupKind::Readings => {
-                    (VERSION_READINGS, "only version 4 has readings")
-                }
-                GroupKind::Ids => (VERSION, ""),
-            };
-            if self.version < needed {
-                return Err(SnapshotError::Malformed(rule));
-            }
             let hashes: Vec<ItemHash> = hashes.iter().copied().map(ItemHash).collect();
             let first = hashes.first();
             let greatest = hashes.last().copied();

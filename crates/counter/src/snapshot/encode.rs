@@ -7,8 +7,7 @@ use std::iter::Peekable;
 
 use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
-    RANGES_MAX, VERSION, VERSION_DATED, VERSION_DELETIONS, VERSION_EXTENDED, VERSION_HORIZON,
-    VERSION_RESERVATIONS,
+    RANGES_MAX, VERSION, VERSION_RESERVATIONS,
 };
 use headcount_model::{
     GroupKind, GroupName, ITEM_HASH_BYTES, ItemHash, SolePartition, TenantItems,
@@ -81,13 +80,10 @@ impl SnapshotEncoder {
         content.extend_from_slice(&SolePartition::COUNT.to_le_bytes());
         content.extend_from_slice(&(entries(self.committed.position()) as u32).to_le_bytes());
         let mut out = MAGIC.to_vec();
-        let version = match self.committed.sightings() {
-            _ if self.committed.has_provisional() => VERSION_RESERVATIONS,
-            _ if !self.committed.horizon().is_none() => VERSION_HORIZON,
-            _ if self.committed.reading_ids() > 0 => VERSION_EXTENDED,
-            _ if self.committed.has_deletions() => VERSION_DELETIONS,
-            0 => VERSION,
-            _ => VERSION_DATED,
+        let version = if self.committed.has_provisional() {
+            VERSION_RESERVATIONS
+        } else {
+            VERSION
         };
         out.extend_from_slice(&version.to_le_bytes());
         self.frames.put_raw(&out);

@@ -10,7 +10,7 @@
 //! | field | bytes |
 //! |---|---|
 //! | magic `HCSN` | 4 |
-//! | format version: 1; 2 with sightings; 3 with voids or marks; 4 to 7 with readings | 4 |
+//! | format version, 1 to 7 | 4 |
 //! | frames: one head, any number of positions, any number of keys, one end | |
 //!
 //! A frame:
@@ -29,19 +29,21 @@
 //! | … number of ranges beyond the prefix, at most 1,024; more continue in the next entry | 4 |
 //! | … the ranges, first and last sequence | 16 each |
 //! | keys: groups, at least 1, adjacent for each tenant: length of its name in bytes | 2 |
-//! | … its name, UTF-8; from version 2 on that of any group | 1 to 9,475 |
+//! | … its name, UTF-8, which may be that of any group | 1 to 9,475 |
 //! | … number of hashes, at least 1 | 4 |
 //! | … the hashes, ascending over all groups of the tenant | 12 each |
 //! | end: number of tenants | 8 |
 //! | … number of keys | 8 |
 //! | … CRC-32 (IEEE) of all bytes of the stream before this frame | 4 |
 //!
-//! Readings follow all other keys, ascending by tenant and hash. From version 5 on they may be
-//! [extended](GroupName::is_extended). The text of their ids is never left out: anti-entropy
-//! compares positions, not content, and would not bring it back. From version 6 on, a horizon may
-//! be the first key. Expired readings are sent as stubs, even before their purge. Version 7 is only
-//! for a store with [provisional](GroupName::is_provisional) versions, so a counter of release 0.11
-//! can catch up until its cluster has agreed to use them.
+//! Readings follow all other keys, ascending by tenant and hash. The text of their ids is never
+//! left out: anti-entropy compares positions, not content, and would not bring it back. A horizon
+//! may be the first key. Expired readings are sent as stubs, even before their purge.
+//!
+//! All versions have this layout. A version only tells a receiver whether it knows every kind of
+//! group that may follow. Version 7 is only for a store with
+//! [provisional](GroupName::is_provisional) versions, so that a counter of release 0.11 can catch
+//! up during an upgrade.
 
 mod decode;
 mod encode;
@@ -57,17 +59,8 @@ use headcount_model::{GroupName, ItemHash, Malformed};
 use headcount_replication::Position;
 
 const MAGIC: [u8; 4] = *b"HCSN";
-const VERSION: u32 = 1;
-/// The version of a snapshot with sightings, which earlier releases refuse by its first bytes.
-const VERSION_DATED: u32 = 2;
-/// The version of a snapshot with voids or erasure marks.
-const VERSION_DELETIONS: u32 = 3;
-/// The version of a snapshot with readings.
-const VERSION_READINGS: u32 = 4;
-/// The version of a snapshot with extended readings, which release 0.4 cannot read.
-const VERSION_EXTENDED: u32 = 5;
-/// The version of a snapshot with a horizon, which release 0.6 cannot read.
-const VERSION_HORIZON: u32 = 6;
+/// The version of a snapshot without provisional versions.
+const VERSION: u32 = 6;
 /// The version of a snapshot with provisional versions, which release 0.11 would rank as readings.
 const VERSION_RESERVATIONS: u32 = 7;
 /// Bytes of the stream before its first frame.

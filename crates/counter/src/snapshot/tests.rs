@@ -260,12 +260,10 @@ fn an_unreadable_snapshot_has_no_end_frame() {
 }
 
 #[test]
-fn sightings_raise_the_version_and_do_not_count_as_items() {
+fn sightings_do_not_count_as_items() {
     let mut items = Items::from([("a".to_owned(), vec![hash(1), hash(2)])]);
-    let plain = encode(&items, &[]).concat();
     items.insert("\x10a\x017IZ@".to_owned(), vec![hash(1)]);
     let dated = encode(&items, &[]).concat();
-    assert_ne!(plain[..PREAMBLE_BYTES], dated[..PREAMBLE_BYTES]);
     let mut collector = SnapshotCollector::default();
     for part in decode(&dated, 7).expect("intact") {
         collector.take(part);
@@ -274,19 +272,15 @@ fn sightings_raise_the_version_and_do_not_count_as_items() {
 }
 
 #[test]
-fn voids_and_marks_need_version_3_and_take_items_back() {
+fn voids_and_marks_take_items_back() {
     for (group, told) in [("\x0fa", "1 item"), ("\x0ea", "0 items")] {
         let mut items = Items::from([("a".to_owned(), vec![hash(1), hash(2)])]);
         items.insert(group.to_owned(), vec![hash(1)]);
-        let mut bytes = encode(&items, &[]).concat();
-        assert!(bytes.starts_with(b"HCSN\x03\0\0\0"));
+        let bytes = encode(&items, &[]).concat();
         let mut collector = SnapshotCollector::default();
         for part in decode(&bytes, 7).expect("intact") {
             collector.take(part);
         }
         assert_eq!(collector.progress(), told);
-        bytes[MAGIC.len()] = 2;
-        let refused = SnapshotError::Malformed("only version 3 has voids and marks");
-        assert_eq!(decode(&bytes, 7), Err(refused));
     }
 }

@@ -46,8 +46,6 @@ pub(crate) enum Marker {
     /// The prefix belongs to a partitioned cluster or to one of its partitions: see
     /// `identity::layout`.
     Partitions,
-    /// Batches may have this format version: see `identity::formats`.
-    Format(u8),
 }
 
 /// Builds the names of queues and exchanges from the configured prefix.
@@ -118,7 +116,6 @@ impl Names {
             Marker::Sealed => format!("{prefix}.sealed"),
             Marker::SealedBy(secret) => format!("{prefix}.sealed.{secret}"),
             Marker::Partitions => format!("{prefix}.partitions"),
-            Marker::Format(version) => format!("{prefix}.format.{version}"),
         }
     }
 }
@@ -183,7 +180,6 @@ mod tests {
             (Marker::Founding(c1.clone()), "headcount.founding.c1"),
             (Marker::Started(c1.clone()), "headcount.started.c1"),
             (Marker::Lost(c1.clone()), "headcount.lost.c1"),
-            (Marker::Format(3), "headcount.format.3"),
             (Marker::Replaced, "headcount.replaced"),
             (Marker::Removed(c1), "headcount.removed.c1"),
         ] {

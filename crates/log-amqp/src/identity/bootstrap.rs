@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::sealing::{self, Sealing};
-use super::{cluster_probe, formats, generation_queue, layout};
+use super::{cluster_probe, generation_queue, layout};
 use crate::broker::{Broker, BrokerError, Marker};
 use headcount_replication::CounterName;
 
@@ -224,7 +224,6 @@ async fn carry_out(
                 bootstrap_counter(broker, counter).await?;
             }
             sealing::seal_new(broker).await?;
-            formats::mark_new(broker).await?;
             broker.mark(&Marker::Founded).await?;
             tracing::info!(?counters, "cluster bootstrapped");
         }

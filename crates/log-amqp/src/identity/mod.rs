@@ -5,7 +5,6 @@
 
 pub(crate) mod bootstrap;
 pub(crate) mod cluster_probe;
-pub(crate) mod formats;
 pub(crate) mod generation;
 pub(crate) mod generation_queue;
 pub(crate) mod layout;

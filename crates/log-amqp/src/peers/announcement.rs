@@ -50,7 +50,7 @@ pub struct Announcement {
     pub role: Role,
     /// The name of the counter or coordinator.
     pub name: String,
-    /// The cluster id; empty in releases without this field.
+    /// The cluster id.
     pub cluster: String,
     /// When the process started, in milliseconds since the Unix epoch.
     pub started_at_ms: u64,
@@ -85,10 +85,9 @@ pub struct Announcement {
     /// The newest batch format that the node can read.
     pub wire_version: u8,
     /// The counters to which a coordinator publishes every batch from now on. No batch that omitted
-    /// any of these counters is still in flight. Releases without this field published to all bound
-    /// queues.
+    /// any of these counters is still in flight. `None` for a counter.
     pub reaches: Option<Vec<String>>,
-    /// The epoch of a coordinator, as 32 hex digits; absent in releases without this field.
+    /// The epoch of a coordinator, as 32 hex digits.
     #[serde(skip_serializing_if = "Option::is_none", with = "epoch")]
     pub epoch: Option<Epoch>,
     /// The last confirmed batch of a coordinator, or those of coordinators that a counter lacks.
@@ -285,12 +284,10 @@ pub fn not_reached(
 
 /// Whether some live coordinator lists `counter` as neither a current nor a former counter. While
 /// the counter was offline, that coordinator may have acknowledged batches without publishing them
-/// to the counter. Releases without `reaches` are exempt, because they published to all bound
-/// queues.
+/// to the counter.
 pub(crate) fn is_unnamed(nodes: &Nodes, counter: &CounterName, now: Instant) -> bool {
     coordinators_alive(nodes, now)
         .map(|peer| &peer.announcement)
-        .filter(|node| node.reaches.is_some())
         .any(|node| !includes(&node.named, counter) && !includes(&node.former, counter))
 }
 

@@ -29,7 +29,6 @@ pub fn cannot_complete(nodes: &Nodes, own: &str, peer: &str, now: Instant) -> Op
 }
 
 fn bypassed_at(coordinator: &Announcement, replica: &str) -> Option<String> {
-    // Releases without `reaches` published to every queue.
     let reaches = coordinator.reaches.as_ref()?;
     let Announcement { named, former, .. } = coordinator;
     // Until the coordinator has checked the queues, assume that every former counter still has one.

@@ -20,7 +20,6 @@ use tokio::time::{Instant, MissedTickBehavior, timeout};
 use super::state::{AmqpRole, LogStatus, Publishing, Rename, set};
 use crate::broker::{Broker, BrokerError, Dialer, Marker};
 use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
-use crate::identity::formats::{self, FormatKeeper};
 use crate::identity::sealing::{self, SealKeeper, Sealing};
 use crate::identity::{bootstrap, layout};
 use crate::options::{AmqpOptions, NamedCounters};
@@ -121,37 +120,9 @@ impl QueueMonitor {
         *self.publishing.declared.borrow()
     }
 
-    /// Lets publishing begin. Reads the agreed batch format first, so that a ready coordinator
-    /// always knows which formats it may append.
-    async fn report_declared(&self, broker: &mut Broker) -> Result<(), BrokerError> {
-        if self.publishing.is_coordinator {
-            let version = formats::marked(broker).await?;
-            set(
-                &self.publishing.status,
-                |status| &mut status.agreement.version,
-                version,
-            );
-        }
+    /// Lets publishing begin.
+    fn report_declared(&self) {
         self.publishing.declared.send_replace(true);
-        Ok(())
-    }
-
-    /// Reports which formats a coordinator may append, and marks a new one when all agree.
-    async fn agree(
-        &self,
-        keeper: &mut FormatKeeper,
-        broker: &mut Broker,
-    ) -> Result<(), BrokerError> {
-        let AmqpRole::Coordinator { nodes, .. } = &self.role else {
-            return Ok(());
-        };
-        let status = &self.publishing.status;
-        let known = status.borrow().agreement.version;
-        let nodes = Arc::clone(&nodes.borrow());
-        let queues = self.publishing.targets.borrow().clone();
-        let agreement = keeper.keep(broker, known, &nodes, &queues).await?;
-        set(status, |status| &mut status.agreement, agreement);
-        Ok(())
     }
 
     /// Declares the `replaced` marker if the `founded` marker has vanished since this node
@@ -269,7 +240,8 @@ impl QueueMonitor {
             |status| &mut status.named,
             self.named(),
         );
-        self.report_declared(broker).await
+        self.report_declared();
+        Ok(())
     }
 
     /// Retries a pending rename at once, because the stored layout may have changed during a long
@@ -363,7 +335,6 @@ async fn work(
     let queues = inspect_queues(broker, &removed.into_keys().collect()).await?;
     recheck_removed(monitor, broker, queues.existing()).await?;
     let mut seal = SealKeeper::default();
-    let mut formats = FormatKeeper::default();
     let mut ticks = tokio::time::interval(broker.options.depth_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while monitor.publishing.status.borrow().fatal.is_none() {
@@ -385,7 +356,6 @@ async fn work(
                 watch_queues(monitor, broker, Declaring::WhenMissing).await?;
                 monitor.record_contact(broker).await?;
                 monitor.rename(broker).await?;
-                monitor.agree(&mut formats, broker).await?;
                 if seal.keep(broker).await? == Sealing::OtherSecret {
                     monitor.refuse(sealing::SEALED_WITH_OTHER_SECRET.to_owned());
                 }
@@ -429,7 +399,8 @@ async fn prepare(monitor: &mut QueueMonitor, broker: &mut Broker) -> Result<(), 
             }
         }
     }
-    monitor.report_declared(broker).await
+    monitor.report_declared();
+    Ok(())
 }
 
 /// When to redeclare missing queues.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::options::{AmqpOptions, NamedCounters};
 use crate::peers::Nodes;
-use headcount_log::{Agreement, AppendError, Recipients};
+use headcount_log::{AppendError, Recipients};
 use headcount_replication::{Batch, CounterName};
 use headcount_runtime::timers::TIMERS;
 use headcount_telemetry as telemetry;
@@ -79,8 +79,6 @@ pub struct LogStatus {
     pub reached: BTreeSet<CounterName>,
     /// The counters that a coordinator uses; set once their queues are declared and reached.
     pub named: Option<NamedCounters>,
-    /// Which batch formats a coordinator may append.
-    pub agreement: Agreement,
 }
 
 pub(super) struct Append {

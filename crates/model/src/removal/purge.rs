@@ -13,7 +13,7 @@ pub struct PurgeProgress {
     pub keys_left: u64,
     /// Why the purge stopped early.
     pub problem: Option<String>,
-    /// Whether that problem is a lack of disk space. A counter of 0.10 does not tell.
+    /// Whether that problem is a lack of disk space.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_space: bool,
     /// Whether a purge of readings has begun since the store was opened, and has not failed.

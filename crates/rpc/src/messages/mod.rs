@@ -59,7 +59,7 @@ use headcount_replication::{CounterName, Service};
 pub const NODE_COUNTS_PATH: &str = "/internal/v1/node/counts";
 /// The path of requests about erased tenants.
 pub const ERASURE_PATH: &str = "/internal/v1/erasure";
-/// The path where coordinators tell each other of erasures, which release 0.10 lacks.
+/// The path where coordinators tell each other of erasures.
 pub const ERASED_PATH: &str = "/internal/v1/erased";
 /// The path of a counter's status.
 pub const STATUS_PATH: &str = "/internal/v1/status";

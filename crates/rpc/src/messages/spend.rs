@@ -28,7 +28,7 @@ pub struct ForwardedSpend {
     /// The name of the client's API key, whose share of reads the spend uses.
     pub key: Option<String>,
     /// Whether the id is stored as text, and not only as a hash. Travels in the request's
-    /// [target](Self::target), because release 0.10 rejects unknown fields.
+    /// [target](Self::target), because release 0.11 rejects unknown fields.
     #[serde(skip)]
     pub keeps_id: bool,
 }

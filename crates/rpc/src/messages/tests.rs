@@ -494,7 +494,7 @@ fn inconsistent_messages_are_refused() {
     );
 }
 
-/// Nodes of 0.10 send and expect the fields of a partition.
+/// Nodes of 0.11 send and expect the fields of a partition.
 #[test]
 fn ids_pages_and_counts_keep_their_partition_in_json() {
     let id = BatchId {

@@ -30,7 +30,7 @@ pub struct Listing {
     pub more: bool,
 }
 
-/// Each count travels in an array, as release 0.10 expects: `[["a", [3]]]`.
+/// Each count travels in an array, as release 0.11 expects: `[["a", [3]]]`.
 fn to_arrays<S: Serializer>(tenants: &Tenants, to: S) -> Result<S::Ok, S::Error> {
     to.collect_seq(tenants.iter().map(|(name, count)| (name, [count])))
 }

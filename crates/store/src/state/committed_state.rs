@@ -118,11 +118,6 @@ impl CommittedState {
         self.horizon
     }
 
-    /// Whether there are voids or marks.
-    pub fn has_deletions(&self) -> bool {
-        self.totals.voids > 0 || !self.erased.is_empty()
-    }
-
     /// The number of sightings of all tenants.
     pub fn sightings(&self) -> u64 {
         self.totals.sightings

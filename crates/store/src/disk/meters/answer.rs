@@ -424,8 +424,7 @@ impl Begun {
         Ok(record)
     }
 
-    /// Adds a record's expired meters to the answer, and returns its other versions. A coordinator
-    /// of 0.6 would take a stub for a reading.
+    /// Adds a record's expired meters to the answer, and returns its other versions.
     fn set_expired_aside(&self, hash: ItemHash, record: &Record, to: &mut MeterAnswer) -> Versions {
         let (versions, expired) = record.versions.split_expired(self.horizon);
         to.expired

@@ -176,7 +176,6 @@ pub(crate) async fn post_expire(
     let asked = parse_horizon(&before, query.zone()?.as_ref(), now_ms())
         .map_err(|why| Problem::invalid_parameter(format!("before {why}. Nothing was changed.")))?;
     let coordinator = &app.coordinator;
-    coordinator.check_expiry().map_err(Problem::of_change)?;
     let options = query.read_options(coordinator.partitioning())?;
     // Dry runs with many dates would tell a key that may not read when credits were bought.
     if !is_forced && (!is_dry_run || grant.may_read()) {
