@@ -539,3 +539,20 @@ tests:
             exp_annotations:
               summary: "Spends at left take over a second, or their callers give up"
               description: "headcount status names a backlog. Otherwise check the CPU and the disks, and whether limits scan. See Slow spends in the manual."
+  - interval: 1m
+    input_series:
+      - series: 'headcount_counter_epochs{instance="a", counter="c1"}'
+        values: '449990+1x20'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: HeadcountEpochsMany
+      - eval_time: 15m
+        alertname: HeadcountEpochsMany
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+              counter: c1
+            exp_annotations:
+              summary: "The coordinators of c1 have started over 450,000 times"
+              description: "Near 900,000 starts, a cluster's nodes can no longer compare their positions. Find out why coordinators restart."

@@ -146,6 +146,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} received two different batches with one id"
           description: "After accept-loss, a lost batch came back, and its items count. Otherwise a running machine was cloned: restart the coordinators."
+      - alert: HeadcountEpochsMany
+        expr: headcount_counter_epochs > 450000
+        labels:
+          severity: warning
+        annotations:
+          summary: "The coordinators of {{ $labels.counter }} have started over 450,000 times"
+          description: "Near 900,000 starts, a cluster's nodes can no longer compare their positions. Find out why coordinators restart."
       - alert: HeadcountSecretRejected
         expr: rate(headcount_http_requests_unauthorized_total[5m]) > 0
         for: 10m

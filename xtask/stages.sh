@@ -47,7 +47,7 @@ STORAGE='disk::tests::crash:: ::a_fault_at_every_operation storage::backup:: sto
 # The longest tests of a single node.
 LONGEST='disk::tests::crash::full::a_disk_that disk::run::block::tests::blocks_survive api::fair_usage::
     hostile::a_good_client memory::memory_is storage::only_copy:: storage::torn_backup::
-    disk::tests::crash::a_fault_at cold_epochs::a_fault_at purge::a_fault_at taking_back::full::a_fault_at
+    disk::tests::crash::a_fault_at purge::a_fault_at taking_back::full::a_fault_at
     upgrade::a_new_backup full_disk::a_service_that_filled full_disk::erasures_and_backups damaged_backup::damage_in_any'
 
 # Beside clusters under load, Chromium gets too little processor time.

@@ -245,8 +245,8 @@ fn positions_are_merged<H: Harness>() {
         };
         let epoch = batch(0, 1).epoch;
         let reader = store.reader();
-        let part = reader.committed().position().get(epoch);
-        assert_eq!(part.expect("read").as_ref(), Some(&expected));
+        let position = reader.committed().position().clone();
+        assert_eq!(position.get(epoch).as_deref(), Some(&expected));
         assert_eq!(reader.committed().position().len(), 2);
         assert_eq!(store.judge(batch(0, 4), 0), Verdict::Applied);
         assert_eq!(store.judge(batch(0, 7), 71), Verdict::Fork);
@@ -297,7 +297,7 @@ fn an_empty_ingest_brings_its_position<H: Harness>() {
     assert_eq!(store.reader().committed().tenants(), 0);
     assert_eq!(store.judge(batch(0, 1), 9), Verdict::Applied);
     assert!(store.reader().committed().complete());
-    let covered = store.reader().committed().position().live().requirement();
+    let covered = store.reader().committed().position().requirement();
     assert_eq!(covered.iter().count(), 1);
     verify(&store);
 }
@@ -340,7 +340,7 @@ fn readers_look_on_at_whole_cuts<H: Harness>() {
             loop {
                 let is_last = done.load(std::sync::atomic::Ordering::Acquire);
                 let snapshot = reader.snapshot().expect("a snapshot");
-                let ingested = snapshot.committed.position().live().get(batch(0, 1).epoch);
+                let ingested = snapshot.committed.position().get(batch(0, 1).epoch);
                 let rounds = ingested.map_or(0, |part| part.sequences.prefix());
                 let known = snapshot.committed.items();
                 let items = items(snapshot);

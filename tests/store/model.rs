@@ -99,7 +99,7 @@ fn check_reader(reader: &impl StoreReader, state: &State) {
     }
     for epoch in 0..3 {
         for sequence in 1..6 {
-            let verdict = committed.position().live().judge(batch(epoch, sequence), 0);
+            let verdict = committed.position().judge(batch(epoch, sequence), 0);
             let is_known = state.batches.contains_key(&(epoch, sequence));
             assert_eq!(
                 verdict != Verdict::New,

@@ -92,7 +92,7 @@ fn a_data_dir_opens() {
             assert_eq!(is_there, ids(number).contains(&id), "{id} of {name}");
         }
     }
-    assert_position(reader.committed().position().live());
+    assert_position(reader.committed().position());
     assert_eq!(recount(&reader).expect("recounted").differences, vec![]);
     // The store accepts further changes.
     let more = store.insert(

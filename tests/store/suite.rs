@@ -131,7 +131,7 @@ fn readers_see_commits_only<H: Harness>() {
     assert_eq!(count(&reader, "a"), 1);
     assert!(reader.committed().complete());
     assert_eq!(
-        reader.committed().position().live().judge(batch(0, 1), 7),
+        reader.committed().position().judge(batch(0, 1), 7),
         Verdict::Applied
     );
     assert!(reader.contains(&tenant("a"), &hash).expect("read"));

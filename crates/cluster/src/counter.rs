@@ -189,12 +189,12 @@ fn announce(
     })
 }
 
-/// What a store lacks. A position that can't be read holds nothing.
+/// What a store lacks.
 fn expected(reader: impl StoreReader) -> Expected {
     Expected::new(move |epoch, sequence| {
-        let held = reader.committed().position().get(epoch);
-        sequence == 0
-            || held.is_ok_and(|held| held.is_some_and(|held| held.sequences.covers(sequence)))
+        let committed = reader.committed();
+        let held = committed.position().get(epoch);
+        sequence == 0 || held.is_some_and(|held| held.sequences.covers(sequence))
     })
 }
 

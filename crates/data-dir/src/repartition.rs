@@ -149,7 +149,7 @@ pub fn open_sources(data_dir: &Path) -> Result<Vec<Source>, RepartitionError> {
         // Nothing is looked up, so filters need no memory.
         let reader = open_reader(&dir, options(0))?;
         let committed = reader.committed().clone();
-        let is_whole = committed.complete() && committed.position().live().holes() == 0;
+        let is_whole = committed.complete() && committed.position().holes() == 0;
         refuse_if(!is_whole, &path, INCOMPLETE)?;
         refuse_finer(&path, &reader)?;
         sources.push(Source {
@@ -192,8 +192,8 @@ fn divide(
         // Old tokens name partitions by number, and stay valid: all their items are already here.
         let before = sources
             .get(number)
-            .map(|source| source.reader.committed().position().whole());
-        store.finish_ingest(&before.transpose()?.unwrap_or_default(), true)?;
+            .map(|source| source.reader.committed().position().clone());
+        store.finish_ingest(&before.unwrap_or_default(), true)?;
         store.close()?;
         let found = verify(dir, memory_bytes)?.ok();
         refuse_if(

@@ -45,9 +45,8 @@ use headcount_rpc::messages::{
     Message, Outcome, Request, SNAPSHOT_PATH, STATUS_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
-    Answer, Answering, Answers, ColdEpochs, CountsQuery, ERASURE_TIMEOUT, ErasureReply,
-    ErasureRequest, Peer, Query, QueryError, ReadRequirement, Replica, SnapshotStream, Status,
-    Subject,
+    Answer, Answering, Answers, CountsQuery, ERASURE_TIMEOUT, ErasureReply, ErasureRequest, Peer,
+    Query, QueryError, ReadRequirement, Replica, SnapshotStream, Status, Subject,
 };
 
 /// How long a request continues when its caller is gone, because another counter was faster.
@@ -209,8 +208,7 @@ impl RemoteCounter {
         A: Future<Output = Result<Answer<Q::Value>, RequestFailure>>,
     {
         // Without a known revision, the answer may name any number of epochs.
-        let is_delta =
-            requirement.since.is_some() && !matches!(requirement.cold, ColdEpochs::Page(_));
+        let is_delta = requirement.since.is_some();
         let Some(subject) = query.subject(requirement).filter(|_| is_delta) else {
             return alone().await;
         };
@@ -354,9 +352,7 @@ impl<Q: Query> Answers<Q> for RemoteCounter {
             }
             let early = || self.request_early(query, requirement, deadline);
             let is_full = |answer: &Answer<Q::Value>| {
-                if !matches!(requirement.cold, ColdEpochs::Page(_)) {
-                    self.known.lock().note(&answer.coverage);
-                }
+                self.known.lock().note(&answer.coverage);
                 answer.coverage.is_full()
             };
             self.permits

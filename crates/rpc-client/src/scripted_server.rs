@@ -74,7 +74,6 @@ fn answer(request: &Request<CountsQuery>) -> Result<Answer<Counts>, QueryError> 
     let covers = request.requirement.batches.is_empty() || may_wait(request);
     Ok(Answer {
         coverage: Coverage {
-            cold: None,
             life: 1,
             barriers: true,
             has_batches: covers,

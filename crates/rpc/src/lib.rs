@@ -10,9 +10,9 @@
 //! reached is rejected as [`QueryError::Busy`]. Dropping the future of a query ends its wait.
 
 mod backup;
-mod cold_epochs;
 mod erasure;
 mod error;
+mod long_position;
 mod message;
 pub mod messages;
 mod queries;
@@ -23,17 +23,17 @@ pub mod sizes;
 mod status;
 
 pub use backup::{BackupObstacle, BackupRefused, BackupSource};
-pub use cold_epochs::{ColdPages, PAGE_EPOCHS_MAX};
 pub use erasure::{
     ERASED_PAGE_MAX, ERASURE_TIMEOUT, ErasureNotice, ErasureNotifier, ErasureReply, ErasureRequest,
     TakenBack,
 };
 pub use error::QueryError;
+pub use long_position::comes_to_hold;
 pub use messages::spend::{ForwardError, SpendForwarder};
 pub use queries::*;
 pub use query::{Counted, Grouping, Query, SCAN_TIME_MAX, Share, Subject};
 pub use replica::{GROWTH_TENANTS, Peer, Replica, SnapshotStream, erased_tenants};
-pub use requirement::{Answer, ColdEpochs, Coverage, ReadRequirement, Revision};
+pub use requirement::{AllEpochs, Answer, Coverage, ReadRequirement, Revision};
 pub use status::{RecentConflicts, Status};
 
 pub use headcount_model::TenantRange;

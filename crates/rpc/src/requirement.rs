@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::erasure::TakenBack;
 use crate::message::is_zero;
 use headcount_model::SolePartition;
-use headcount_replication::{BatchId, Epoch, EpochsDigest, LossId, Requirement};
+use headcount_replication::{BatchId, LossId, Requirement};
 
 /// What an answer must cover, and how long the counter may wait until it does.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,29 +32,37 @@ pub struct ReadRequirement {
     /// is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Revision>,
-    /// How the answer reports cold epochs, if it reports the whole position.
-    #[serde(default, skip_serializing_if = "ColdEpochs::is_named")]
-    pub cold: ColdEpochs,
+    /// Whether the caller needs the answer's epochs if the counter would have to list them all.
+    #[serde(rename = "cold", default, skip_serializing_if = "AllEpochs::is_listed")]
+    pub all_epochs: AllEpochs,
 }
 
-/// How an answer with the whole position reports the cold epochs of its counter.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+impl ReadRequirement {
+    /// Requires nothing, and asks for the counter's whole position.
+    pub fn whole() -> Self {
+        Self {
+            whole_position: true,
+            ..Self::default()
+        }
+    }
+}
+
+/// What an answer has in place of a list of changed epochs, when the counter can't tell which
+/// epochs have changed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ColdEpochs {
-    /// Lists cold epochs like other epochs.
+pub enum AllEpochs {
+    /// Every epoch. Release 0.11 allows a digest in place of old epochs, but accepts the list too.
     #[default]
-    Named,
-    /// Reports only the cold epochs' [digest](crate::Coverage::cold).
-    Digest,
-    /// Lists no epochs at all, because the caller does not need any.
+    #[serde(alias = "digest")]
+    Listed,
+    /// No epoch, because the caller does not need any.
     Omitted,
-    /// Reports the digest, and lists only the page of cold epochs after this epoch.
-    Page(Option<Box<(SolePartition, Epoch)>>),
 }
 
-impl ColdEpochs {
-    pub(crate) fn is_named(&self) -> bool {
-        *self == Self::Named
+impl AllEpochs {
+    pub(crate) fn is_listed(&self) -> bool {
+        *self == Self::Listed
     }
 }
 
@@ -124,10 +132,6 @@ pub struct Coverage {
     pub has_batches: bool,
     /// What the answer covers, as far as it was requested.
     pub covered: Requirement,
-    /// The digest of the epochs that the answer covers too, and leaves out of a whole position
-    /// because they are cold. [`ColdPages`](crate::ColdPages) reads them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cold: Option<Box<EpochsDigest>>,
     /// The number of the counter's commits in this incarnation. After commit 0, everything of this
     /// incarnation has changed.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -165,7 +169,7 @@ impl Coverage {
     /// Whether the counter still has everything of an `earlier` state, and this answer to a query
     /// with that [`since`](ReadRequirement::since) names every epoch that changed.
     pub fn continues(&self, earlier: Revision) -> bool {
-        earlier.leads_to(self.revision()) && self.cold.is_none()
+        earlier.leads_to(self.revision())
     }
 
     /// Whether the answer covers the requirement, barriers included.

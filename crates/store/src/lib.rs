@@ -28,9 +28,7 @@ pub use error::StoreError;
 pub use fs::dir_lock::LOCK as LOCK_FILE;
 pub use fs::open_dir::make_dir;
 pub use state::committed_state::CommittedState;
-pub use state::epoch_file::ReadEpoch;
 pub use state::key::{KEY_BYTES, Key};
-pub use state::stored_position::StoredPosition;
 pub use state::tenants::TenantNumber;
 use state::write_batch::WriteBatch;
 use usage::{MayContinue, Scan, UsageOf};
@@ -430,16 +428,6 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         question: &MeterQuestion,
         may_continue: MayContinue,
     ) -> PendingRead<Scan<MeterAnswer>>;
-
-    /// Begins to read from a position of this store, whose cold epochs are on disk. Must not be
-    /// called while a [`committed`](Self::committed) is held.
-    fn read_position<T: Send + 'static>(
-        &self,
-        position: StoredPosition,
-        read: impl FnOnce(&StoredPosition) -> Result<T, StoreError> + Send + 'static,
-    ) -> PendingRead<T> {
-        read(&position).into()
-    }
 
     /// Returns the count of a tenant in the last commit. May read from disk.
     ///

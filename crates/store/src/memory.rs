@@ -247,7 +247,7 @@ impl MemoryStore {
     pub(crate) fn after_kill(reader: &MemoryReader) -> Self {
         let mut committed = reader.committed().clone();
         committed.begin_incarnation();
-        let position = committed.position().live().clone();
+        let position = committed.position().clone();
         let store = Self::default();
         let items = reader.shared.items.read();
         *store.shared.items.write() = Items {
@@ -367,7 +367,7 @@ impl Store for MemoryStore {
         {
             self.staged.clear();
             self.staged_keys.clear();
-            self.position = self.shared.committed.read().position().live().clone();
+            self.position = self.shared.committed.read().position().clone();
             return Err(error);
         }
         let mut committed = self.shared.committed.write();
@@ -429,7 +429,7 @@ impl Store for MemoryStore {
         if !committed.erased().is_empty() {
             committed.totals = items.remove(|group| committed.erased().hides(group));
         }
-        committed.end_ingest(position, complete)?;
+        committed.end_ingest(position, complete);
         self.position.union_with(position);
         Ok(())
     }

@@ -22,7 +22,6 @@ const OPTIONS: DiskOptions = DiskOptions {
     opening_filter_bytes_max: 0,
     journal_ahead_bytes: 1_024,
     space_check_interval: Duration::from_millis(1),
-    live_epochs_max: 2,
 };
 /// Every commit adds an item to each.
 const TENANTS: [&str; 2] = ["a", "b"];

@@ -64,13 +64,11 @@ pub(crate) fn has_batches_of(
     let Some(other) = cluster.running(other) else {
         return true;
     };
-    let Ok(theirs) = other.store.committed().position().whole() else {
-        return false;
-    };
+    let theirs = other.store.committed().position().clone();
     let theirs = theirs.filtered(|epoch, _| Some(epoch) != lost);
     cluster.running(name).is_some_and(|running| {
-        let ours = running.store.committed().position().whole();
-        ours.is_ok_and(|ours| ours.covers(&theirs.requirement()))
+        let ours = running.store.committed();
+        ours.position().covers(&theirs.requirement())
     })
 }
 

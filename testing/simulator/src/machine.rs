@@ -24,15 +24,13 @@ use headcount_store::disk::sim_disk::{Fault, SimDisk};
 use headcount_store::disk::{DiskOptions, DiskReader, DiskStore};
 use headcount_store::{Store, StoreReader};
 
-/// Memtables of 56 keys, and few live epochs, so that a run has flushes, compactions and cold
-/// epochs.
+/// Memtables of 56 keys, so that a run has flushes and compactions.
 pub(crate) const DISK: DiskOptions = DiskOptions {
     memory_bytes_max: 2 * 64 * 48,
     segment_bytes_max: 1 << 14,
     opening_filter_bytes_max: 256,
     journal_ahead_bytes: 1 << 10,
     space_check_interval: Duration::from_millis(500),
-    live_epochs_max: 2,
 };
 /// The longest pause between two steps of a store's background work, in milliseconds.
 const STEP_MS: u64 = 200;

@@ -54,7 +54,7 @@ fn restored_from(source: &DiskReader) -> Result<SimDisk, StoreError> {
         let group = group?;
         store.ingest(&group.tenant, &group.hashes)?;
     }
-    store.finish_ingest(&snapshot.committed.position().whole()?, true)?;
+    store.finish_ingest(snapshot.committed.position(), true)?;
     store.close()?;
     Ok(disk)
 }

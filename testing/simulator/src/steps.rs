@@ -311,9 +311,7 @@ impl SimCluster {
     ) {
         // The answer names the epochs that changed in this incarnation. The others are as before.
         let mut covered = answer.coverage.covered.clone();
-        let Ok(position) = target.store.committed().position().whole() else {
-            return;
-        };
+        let position = target.store.committed().position().clone();
         for (epoch, part) in position.iter() {
             if covered.get(epoch).is_none() {
                 covered.add_all(epoch, &part.sequences);

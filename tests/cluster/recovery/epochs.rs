@@ -1,6 +1,6 @@
 //! A service whose coordinators have started very often.
 //!
-//! Invariant: no number of epochs keeps a node from starting, from healing, or from being exact.
+//! Invariant: a long position does not keep a node from starting, from healing, or from being exact.
 
 use std::path::Path;
 
@@ -8,11 +8,11 @@ use crate::cluster::{Cluster, Setup};
 use crate::node::{Node, items, run};
 use headcount_model::Partition;
 use headcount_replication::{BatchId, Epoch, Position, Token};
+use headcount_store::Store;
 use headcount_store::disk::DiskOptions;
 use headcount_store::disk::sim_disk::SimDisk;
-use headcount_store::{Store, StoreReader};
 
-/// Replaces the store of a stopped service by one with cold epochs. Returns a token of one of them.
+/// Replaces the store of a stopped service by one with many epochs. Returns a token of one of them.
 fn add_epochs(path: &Path, epochs: u64) -> Token {
     let mut position = Position::default();
     for number in 1..=u128::from(epochs) {
@@ -23,7 +23,6 @@ fn add_epochs(path: &Path, epochs: u64) -> Token {
     let mut store = disk.open(DiskOptions::default()).expect("opened");
     store.begin_ingest().expect("begun");
     store.finish_ingest(&position, true).expect("ingested");
-    assert!(store.reader().committed().position().live().is_empty());
     store.close().expect("closed");
     for (name, bytes) in disk.files().expect("read") {
         std::fs::write(path.join(name), bytes).expect("written");
@@ -36,9 +35,8 @@ fn add_epochs(path: &Path, epochs: u64) -> Token {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cold_epochs_go_through_a_backup_into_a_cluster_that_heals() {
-    // The long form has more than fit into 64 MiB, in an answer or in a snapshot.
-    let epochs = std::env::var_os("HEADCOUNT_TEST_LONG").map_or(40_000, |_| 2_100_000);
+async fn many_epochs_go_through_a_backup_into_a_cluster_that_heals() {
+    let epochs = 100_000;
     let mut cluster = Cluster::prepare(Setup::new());
     let [first, backup, restored] = ["first", "backup", "c1"].map(|name| cluster.data_dir(name));
     let mut local = Node::start_in(&first, &[]);
@@ -53,7 +51,7 @@ async fn cold_epochs_go_through_a_backup_into_a_cluster_that_heals() {
     assert_eq!(read.json["exact"], true, "{}", read.text);
     let more_bytes = local.anonymous_bytes().saturating_sub(before_bytes);
     println!("alone: {more_bytes} bytes more");
-    assert!(more_bytes < 8 << 20);
+    assert!(more_bytes < 16 << 20);
     let [backup, restored] = [backup, restored].map(|path| path.display().to_string());
     for command in [
         ["backup", "--url", local.url(), "--to", &backup],

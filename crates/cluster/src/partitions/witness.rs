@@ -1,7 +1,7 @@
 //! Finds an up-to-date counter to compare a restored store with.
 //!
-//! Invariant: a counter has a store's history only if it has the cold epochs too. A lagging counter
-//! would mistake the cluster's own backup for a fork.
+//! Invariant: a lagging counter is never chosen, because it would
+//! mistake the cluster's own backup for a fork.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use headcount_replication::{BatchId, Requirement};
-use headcount_rpc::{ColdEpochs, ColdPages, Coverage, Peer, QueryError, ReadRequirement};
+use headcount_replication::BatchId;
+use headcount_rpc::{AllEpochs, Peer, QueryError, ReadRequirement, comes_to_hold};
 
 /// How long a counter that is behind gets to apply the batches of a restored store.
 const COVER_WAIT: Duration = Duration::from_secs(2);
@@ -28,27 +28,9 @@ pub(super) async fn first_with_history(
     witnesses: &[Witness],
     restored: &dyn Peer,
 ) -> Result<Option<Witness>, QueryError> {
-    let whole = ReadRequirement {
-        whole_position: true,
-        cold: ColdEpochs::Digest,
-        ..ReadRequirement::default()
-    };
-    let own = restored.coverage(&whole).await?;
-    // The cold epochs may be too many for a request, so they are compared here.
-    let requirement = &ReadRequirement {
-        batches: own.covered.clone(),
-        wait: COVER_WAIT,
-        ..whole
-    };
-    let history = &with_cold_epochs(restored, own).await?;
-    let has_history = |live: Witness| async move {
-        let coverage = live.coverage(requirement).await?;
-        if !coverage.is_full() {
-            return Ok(false);
-        }
-        let held = with_cold_epochs(&*live, coverage).await?;
-        Ok(history.minus(&held).is_empty())
-    };
+    let history = &restored.coverage(&ReadRequirement::whole()).await?.covered;
+    let has_history =
+        |live: Witness| async move { comes_to_hold(&*live, history, COVER_WAIT).await };
     Ok(first(witnesses, has_history).await)
 }
 
@@ -57,7 +39,7 @@ pub(super) async fn first_to_apply(witnesses: &[Witness], barrier: BatchId) -> O
     let requirement = &ReadRequirement {
         barriers: vec![barrier],
         wait: BARRIER_WAIT,
-        cold: ColdEpochs::Omitted,
+        all_epochs: AllEpochs::Omitted,
         ..ReadRequirement::default()
     };
     let has_applied =
@@ -81,75 +63,4 @@ where
         }
     }
     None
-}
-
-/// All batches that an answer of `counter` covers, including the cold epochs that it left out.
-async fn with_cold_epochs(
-    counter: &dyn Peer,
-    coverage: Coverage,
-) -> Result<Requirement, QueryError> {
-    let mut batches = coverage.covered;
-    if let Some(digest) = coverage.cold {
-        batches.union_with(&ColdPages::new(*digest).read_all(counter).await?);
-    }
-    Ok(batches)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use headcount_counter::CounterTask;
-    use headcount_log::LocalLog;
-    use headcount_replication::{Epoch, Position};
-    use headcount_store::Store;
-    use headcount_store::disk::DiskOptions;
-    use headcount_store::disk::sim_disk::SimDisk;
-
-    /// A counter with 1,000 cold epochs. The last has `last` batches, and each other epoch has one.
-    async fn counter(name: &str, last: u64) -> (LocalLog, Witness) {
-        let mut position = Position::default();
-        let older = (1..1_000).map(|epoch| (epoch, 1));
-        for (epoch, sequence) in older.chain((1..=last).map(|sequence| (1_000, sequence))) {
-            let id = BatchId {
-                epoch: Epoch(epoch),
-                sequence,
-            };
-            position.record(id, 0);
-        }
-        let options = DiskOptions {
-            memory_bytes_max: 1 << 16,
-            live_epochs_max: 1,
-            ..DiskOptions::default()
-        };
-        let opened = SimDisk::default().open(options);
-        let mut store = opened.expect("opened");
-        store.begin_ingest().expect("begun");
-        store.finish_ingest(&position, true).expect("ingested");
-        let (log, deliveries) = headcount_log::local();
-        let (task, counter) = CounterTask::new(name.into(), 1, store, deliveries);
-        #[expect(clippy::disallowed_methods, reason = "the task ends with the test")]
-        tokio::spawn(task.run());
-        let whole = ReadRequirement {
-            whole_position: true,
-            cold: ColdEpochs::Digest,
-            ..ReadRequirement::default()
-        };
-        let counter: Witness = Arc::new(counter);
-        let coverage = counter.coverage(&whole).await.expect("an answer");
-        assert!(coverage.covered.is_empty(), "all epochs are cold");
-        (log, counter)
-    }
-
-    #[tokio::test]
-    async fn a_counter_that_lags_in_a_cold_epoch_is_no_witness() {
-        let (_log, restored) = counter("restored", 2).await;
-        let (_log, lagging) = counter("lagging", 1).await;
-        let (_log, ahead) = counter("ahead", 3).await;
-        let among = async |witnesses: &[Witness]| {
-            let found = first_with_history(witnesses, &*restored).await;
-            found.expect("an answer").map(|live| live.name().to_owned())
-        };
-        assert_eq!(among(&[Arc::clone(&lagging)]).await, None);
-        assert_eq!(among(&[lagging, ahead]).await.as_deref(), Some("ahead"));
-    }
 }

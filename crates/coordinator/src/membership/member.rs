@@ -3,15 +3,15 @@
 //! Invariant: a counter is presumed to hold the floor only in the incarnation in which one of its
 //! own answers covered it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::condition::Condition;
-use super::floor::{Comparison, Floor};
+use super::floor::{Floor, FloorDifference};
 use headcount_replication::Requirement;
 use headcount_rpc::{Coverage, QueryError, Replica, Revision, Status};
 
@@ -61,9 +61,9 @@ pub(crate) struct Member {
     pub name: String,
     pub replica: Arc<dyn Replica>,
     known: Mutex<Option<KnownIncarnation>>,
-    /// The last comparison of the counter's position with the floor. Locked while pages of cold
-    /// epochs are fetched.
-    pub comparison: tokio::sync::Mutex<Option<Comparison>>,
+    /// The last comparison of the counter's position with a floor. Locked while the position is
+    /// fetched, so that concurrent reads fetch it once.
+    pub comparison: tokio::sync::Mutex<Option<(Weak<Floor>, FloorDifference)>>,
     discovered_at: Instant,
     condition: Mutex<Condition>,
     /// When the counter was sent the first barrier since its last report or status.

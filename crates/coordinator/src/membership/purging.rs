@@ -11,7 +11,7 @@ use super::member::Member;
 use super::members::Members;
 use headcount_model::{ErasedTenants, PurgeProgress, TenantName};
 use headcount_replication::BatchId;
-use headcount_rpc::{ColdEpochs, ErasureRequest, QueryError, ReadRequirement, erased_tenants};
+use headcount_rpc::{AllEpochs, ErasureRequest, QueryError, ReadRequirement, erased_tenants};
 
 /// How long a counter may take to list its erased tenants.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -87,7 +87,7 @@ impl Members {
         let requirement = ReadRequirement {
             barriers,
             wait: BARRIER_WAIT,
-            cold: ColdEpochs::Omitted,
+            all_epochs: AllEpochs::Omitted,
             ..ReadRequirement::default()
         };
         let members = &members;

@@ -14,7 +14,7 @@ use crate::Fatal;
 use crate::membership::floor::Floor;
 use crate::membership::member::Member;
 use headcount_rpc::{
-    Answer, ColdEpochs, CountsQuery, Coverage, ListedQuery, QueryError, ReadRequirement,
+    AllEpochs, Answer, CountsQuery, Coverage, ListedQuery, QueryError, ReadRequirement,
 };
 
 /// Added to the counters' deadline, to give their answers time to arrive.
@@ -32,14 +32,14 @@ impl Reader {
         member: &Member,
         query: &Q,
         requirement: &ReadRequirement,
-        floor: Option<&Floor>,
+        floor: Option<&Arc<Floor>>,
         deadline: Instant,
     ) -> Result<Answer<Q::Value>, QueryError> {
         let Some(floor) = floor else {
             // There is no floor to cover, so the answer may omit the epochs that are already known.
             let requirement = ReadRequirement {
                 since: member.known().map(|known| known.revision),
-                cold: ColdEpochs::Omitted,
+                all_epochs: AllEpochs::Omitted,
                 ..requirement.clone()
             };
             return self.ask_once(member, query, &requirement).await;
@@ -74,7 +74,7 @@ impl Reader {
         member: &Member,
         query: &Q,
         requirement: &ReadRequirement,
-        floor: &Floor,
+        floor: &Arc<Floor>,
         deadline: Instant,
     ) -> Result<Answer<Q::Value>, QueryError> {
         let sent_max = self.writer.options.floor_sent_epochs_max;
@@ -111,12 +111,13 @@ impl Reader {
         member: &Member,
         query: &Q,
         asked: &ReadRequirement,
-        floor: &Floor,
+        floor: &Arc<Floor>,
         deadline: Instant,
     ) -> Result<Answer<Q::Value>, QueryError> {
-        let without_floor = || self.ask_above_long(member, query, asked, floor, deadline);
         if floor.batches.len() > self.writer.options.floor_sent_epochs_max {
-            return without_floor().await;
+            return self
+                .ask_above_long(member, query, asked, floor, deadline)
+                .await;
         }
         let mut requirement = ReadRequirement {
             wait: deadline.saturating_duration_since(Instant::now()),
@@ -126,9 +127,6 @@ impl Reader {
         };
         requirement.batches.union_with(&floor.batches);
         let mut answer = self.ask_once(member, query, &requirement).await?;
-        if answer.coverage.cold.is_some() {
-            return without_floor().await;
-        }
         let covered = &mut answer.coverage.covered;
         *covered = covered.beyond(&floor.batches);
         member.note(&answer.coverage, floor);
@@ -163,7 +161,6 @@ impl Reader {
             // This keeps the query out of groups of counts. Such a group fails if its answers
             // name too many epochs, as they do until one answer has been recorded.
             whole_position: floor.is_some(),
-            cold: ColdEpochs::Digest,
             ..ReadRequirement::default()
         };
         let polls = members.iter().map(async |member| {
@@ -171,7 +168,7 @@ impl Reader {
                 member,
                 &empty_query,
                 &requirement,
-                floor.as_deref(),
+                floor.as_ref(),
                 Instant::now(),
             );
             if let Ok(Err(error)) = tokio::time::timeout(timeout, asked).await {

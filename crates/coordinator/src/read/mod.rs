@@ -6,11 +6,11 @@
 //! Invariant: an answer is exact only if it covers everything that its consistency requires. Exact
 //! answers of one coordinator never go backwards.
 
-mod cold_epochs;
 pub(crate) mod combine;
 mod doubt;
 mod fanout;
 mod hedging;
+mod long_floor;
 pub(crate) mod metrics;
 mod reports;
 mod requirement;
@@ -333,7 +333,7 @@ impl Reader {
         // A client's token may require anything, so a read with a token says nothing about whether
         // the session's requirement can be met.
         let is_session = floor.is_some() && options.after.is_empty();
-        let floor = floor.as_deref();
+        let floor = floor.as_ref();
         let ask = |member| self.ask(member, query, requirement, floor, deadlines.coverage);
         let timed = Q::IS_LISTING.then(|| (&self.listing_time, Instant::now()));
         let left = || deadlines.answer.saturating_duration_since(Instant::now());

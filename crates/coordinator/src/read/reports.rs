@@ -11,7 +11,6 @@ use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::cold_epochs::{OmittedEpochs, skip_cold_epochs_if_enough};
 use super::fanout::ANSWER_GRACE;
 use super::{ReadError, Reader};
 use crate::WriteError;
@@ -21,7 +20,7 @@ use crate::membership::members::MemberSet;
 use crate::write::Barrier;
 use headcount_log::Recipients;
 use headcount_replication::{BatchId, LossId, Requirement};
-use headcount_rpc::{ColdEpochs, QueryError, ReadRequirement};
+use headcount_rpc::{QueryError, ReadRequirement};
 
 /// How long to wait for the remaining recipients once there is a quorum. Any extra batches that
 /// they hold are then required too, however they received them.
@@ -135,15 +134,11 @@ impl Reader {
         }?;
         let mut asked = stream::iter(early).chain(asked);
         let mut reports = Vec::new();
-        let mut omitted = Vec::new();
         let mut until = deadline + ANSWER_GRACE;
         while let Ok(Some((is_recipient, answer))) = timeout_at(until, asked.next()).await {
             stragglers -= usize::from(is_recipient);
             match answer {
-                Ok((report, cold)) => {
-                    reports.push(report);
-                    omitted.push(cold);
-                }
+                Ok(report) => reports.push(report),
                 Err(error) => tracing::debug!(%error, "counter query failed"),
             }
             if enough(&reports) {
@@ -153,12 +148,7 @@ impl Reader {
                 until = until.min(Instant::now() + STRAGGLER_WAIT);
             }
         }
-        drop(asked);
-        if above_floor {
-            skip_cold_epochs_if_enough(&mut reports, &mut omitted, enough);
-        }
-        let deadline = above_floor.then_some(deadline + ANSWER_GRACE);
-        Ok(self.with_cold_epochs(reports, omitted, deadline).await)
+        Ok(reports)
     }
 
     /// Appends a barrier for one counter, as soon as that says that it consumes.
@@ -178,20 +168,19 @@ impl Reader {
         appended.await.map_err(unsent)
     }
 
-    async fn report_of<'m>(
+    async fn report_of(
         &self,
-        member: &'m Member,
+        member: &Member,
         barrier: BatchId,
         deadline: Instant,
         above_floor: bool,
-    ) -> Result<(CounterReport, OmittedEpochs<'m>), QueryError> {
+    ) -> Result<CounterReport, QueryError> {
         let known = member.known().filter(|_| above_floor);
         let requirement = ReadRequirement {
             barriers: vec![barrier],
             wait: deadline.saturating_duration_since(Instant::now()),
             whole_position: true,
             since: known.as_ref().map(|known| known.revision),
-            cold: ColdEpochs::Digest,
             ..ReadRequirement::default()
         };
         let mut coverage = member.replica.coverage(&requirement).await?;
@@ -202,15 +191,14 @@ impl Reader {
         if let Some(known) = known.filter(|known| coverage.continues(known.revision)) {
             coverage.covered.union_with(&known.beyond_floor);
         }
-        let report = CounterReport {
+        Ok(CounterReport {
             name: member.name.clone(),
             barriers: coverage.barriers,
             // No batch was required, so only an incomplete counter reports that it lacks some.
             complete: coverage.has_batches,
             holds: coverage.covered,
             loss: coverage.loss,
-        };
-        Ok((report, coverage.cold.map(|digest| (member, *digest))))
+        })
     }
 }
 

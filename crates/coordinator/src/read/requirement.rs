@@ -16,7 +16,7 @@ use crate::membership::members::MemberSet;
 use crate::write::Barrier;
 use crate::write::batcher::Batcher;
 use headcount_replication::{Epoch, Requirement, Sequence};
-use headcount_rpc::{ColdEpochs, CountsQuery, ReadRequirement};
+use headcount_rpc::{CountsQuery, ReadRequirement};
 
 impl Reader {
     /// What a read that begins now must cover in addition to the floor.
@@ -50,7 +50,6 @@ impl Reader {
         Ok(ReadRequirement {
             batches,
             wait,
-            cold: ColdEpochs::Digest,
             ..ReadRequirement::default()
         })
     }
@@ -97,7 +96,6 @@ impl Reader {
         let requirement = ReadRequirement {
             batches: needed,
             wait: left(),
-            cold: ColdEpochs::Digest,
             ..ReadRequirement::default()
         };
         let members = self.members.member_set();
@@ -274,7 +272,6 @@ impl SessionRequirement {
                 number,
                 batches,
                 raised,
-                ..Floor::default()
             })
         } else if raised.len() < shown.len() {
             Arc::clone(&floor)
@@ -314,7 +311,6 @@ impl SessionRequirement {
                 number: floor.number,
                 batches: floor.batches.minus(never_acknowledged),
                 raised: floor.raised.minus(never_acknowledged),
-                ..Floor::default()
             });
         }
         state.dropped.union_with(never_acknowledged);

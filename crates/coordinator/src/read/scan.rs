@@ -34,7 +34,7 @@ impl Reader {
         members: &MemberSet,
         query: &Q,
         requirement: &ReadRequirement,
-        floor: Option<&Floor>,
+        floor: Option<&Arc<Floor>>,
         deadlines: ReadDeadlines,
     ) -> Result<Selection<Q::Value>, ReadError> {
         let deadline = deadlines.coverage;
@@ -84,7 +84,7 @@ impl Reader {
         members: &MemberSet,
         query: &Q,
         requirement: &ReadRequirement,
-        floor: Option<&Floor>,
+        floor: Option<&Arc<Floor>>,
         deadline: Instant,
     ) -> Result<Selection<Q::Value>, ReadError> {
         // A large answer is requested from one counter at a time, until a request succeeds.

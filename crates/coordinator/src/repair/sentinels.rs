@@ -15,7 +15,7 @@ use crate::Coordinator;
 use crate::membership::member::Member;
 use crate::write::batcher::Payload;
 use headcount_replication::{BatchId, Requirement, Sequence};
-use headcount_rpc::{ColdEpochs, ReadRequirement};
+use headcount_rpc::{AllEpochs, ReadRequirement};
 
 /// How long a counter may wait for the batches before it answers, and as long again for the answer.
 const PROBE_WAIT: Duration = Duration::from_millis(400);
@@ -150,7 +150,7 @@ impl Coordinator {
             batches,
             wait: PROBE_WAIT,
             since: member.known().map(|known| known.revision),
-            cold: ColdEpochs::Omitted,
+            all_epochs: AllEpochs::Omitted,
             ..ReadRequirement::default()
         };
         match timeout(2 * PROBE_WAIT, member.replica.coverage(&requirement)).await {

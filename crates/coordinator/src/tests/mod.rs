@@ -3,12 +3,12 @@
 //! Invariant: the log delivers to exactly the counters that a test chooses.
 
 mod accepting;
-mod cold_epochs;
 mod expiry;
 mod floor;
 mod holes;
 mod large_posts;
 mod listings;
+mod long_floor;
 mod pacing;
 mod partitions;
 mod reads;

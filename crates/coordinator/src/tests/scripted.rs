@@ -14,12 +14,12 @@ use tokio::time::Instant;
 
 use headcount_model::{Aggregate, Horizon, MeterAnswer, TenantName, Usage};
 use headcount_replication::{
-    AcceptanceEffect, Batch, BatchId, Epoch, EpochsDigest, LossId, Position, Requirement, Sequence,
+    AcceptanceEffect, Batch, BatchId, Epoch, LossId, Position, Requirement, Sequence,
 };
 use headcount_rpc::{
-    Answer, Answering, Answers, ColdEpochs, CountsQuery, Coverage, ErasureReply, ErasureRequest,
-    ListQuery, Listing, MeterQuery, Query, QueryError, ReadRequirement, Replica, Revision, Scanned,
-    Status, UsageQuery,
+    Answer, Answering, Answers, CountsQuery, Coverage, ErasureReply, ErasureRequest, ListQuery,
+    Listing, MeterQuery, Query, QueryError, ReadRequirement, Replica, Revision, Scanned, Status,
+    UsageQuery,
 };
 
 /// How a scripted counter answers.
@@ -59,18 +59,13 @@ pub(super) struct Inside {
     pub meter_time: Duration,
     /// How many epochs the last query required, and how many its answer named.
     pub carried: (usize, usize),
-    /// Whether the epochs that did not change in this incarnation are cold.
-    pub cools: bool,
-    /// How many pages of cold epochs the counter has sent.
-    pub pages: u64,
+    /// How often the counter has sent its whole position.
+    pub whole_answers: u64,
 }
 
 impl Inside {
-    /// What an answer to `requirement` names, and the digest of what it leaves out.
-    fn covered(
-        &mut self,
-        requirement: &ReadRequirement,
-    ) -> (Requirement, Option<Box<EpochsDigest>>) {
+    /// What an answer to `requirement` names.
+    fn covered(&mut self, requirement: &ReadRequirement) -> Requirement {
         let revision = Revision {
             life: self.life,
             commits: self.commits,
@@ -78,27 +73,15 @@ impl Inside {
         let known = requirement.since.filter(|since| since.leads_to(revision));
         let since = known.map_or(0, |known| known.commits);
         let mut covered = Requirement::default();
-        let mut cold = Requirement::default();
+        let is_whole = known.is_none() && requirement.whole_position;
+        self.whole_answers += u64::from(is_whole);
         for (epoch, part) in self.position.iter() {
             let changed = self.changed.get(&epoch);
-            let is_whole = known.is_none() && requirement.whole_position;
-            if is_whole && self.cools && changed.is_none() {
-                cold.add_all(epoch, &part.sequences);
-            } else if is_whole || changed.is_some_and(|&commit| commit > since) {
+            if is_whole || changed.is_some_and(|&commit| commit > since) {
                 covered.add_all(epoch, &part.sequences);
             }
         }
-        if let ColdEpochs::Page(after) = &requirement.cold {
-            self.pages += 1;
-            let later = cold
-                .iter()
-                .filter(|&(epoch, _)| Some(epoch) > after.as_ref().map(|after| after.1));
-            covered = later.take(20).collect();
-        }
-        (
-            covered,
-            (!cold.is_empty()).then(|| Box::new(EpochsDigest::of(&cold))),
-        )
+        covered
     }
 }
 
@@ -124,8 +107,7 @@ impl Scripted {
             probed: 0,
             meter_time: Duration::ZERO,
             carried: (0, 0),
-            cools: false,
-            pages: 0,
+            whole_answers: 0,
         };
         Self(Arc::new(Mutex::new(inside)), name.to_owned())
     }
@@ -258,7 +240,7 @@ impl Script<CountsQuery> for Scripted {
                     }
                     let answers = matches!(inside.mode, Mode::Answers | Mode::Busy | Mode::Older);
                     if answers && !must_wait {
-                        let (covered, cold) = inside.covered(requirement);
+                        let covered = inside.covered(requirement);
                         inside.carried = (requirement.batches.len(), covered.len());
                         let count = |tenant: &TenantName| {
                             inside.counts.get(tenant.as_str()).copied().unwrap_or(0)
@@ -268,7 +250,6 @@ impl Script<CountsQuery> for Scripted {
                                 life: inside.life,
                                 barriers,
                                 has_batches: covers,
-                                cold,
                                 covered,
                                 commits: inside.commits,
                                 loss: (!inside.complete)

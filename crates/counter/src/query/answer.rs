@@ -3,39 +3,19 @@
 //! Invariant: the value and the coverage of an answer come from one commit. The disk is never read
 //! while the committed state is locked.
 
-use std::borrow::Cow;
-
 use parking_lot::RwLockReadGuard;
 use tokio::time::Instant;
 
 use super::waiting::{Lack, TaskEnded};
 use crate::LocalCounter;
-use headcount_replication::{EpochsDigest, LossId, Requirement};
+use headcount_replication::{LossId, Requirement};
 use headcount_rpc::{
-    Answer, ColdEpochs, Coverage, QueryError, ReadRequirement, Revision, TakenBack,
+    AllEpochs, Answer, Coverage, QueryError, ReadRequirement, Revision, TakenBack,
 };
 use headcount_store::{CommittedState, PendingRead, StoreReader};
 
 /// A read guard on the committed state. No commit finishes while it is held.
 pub(crate) type CommittedGuard<'c> = RwLockReadGuard<'c, CommittedState>;
-
-/// What a query that was not answered at once waits for.
-struct Wanted<'r> {
-    /// The requirement, minus the batches found in cold epochs.
-    requirement: Cow<'r, ReadRequirement>,
-    /// The digest of the cold epochs at the last lookup.
-    looked_up: Option<EpochsDigest>,
-    deadline: Instant,
-}
-
-impl Wanted<'_> {
-    /// Whether some required batches may be in cold epochs that have not been searched.
-    fn may_be_cold(&self, committed: &CommittedState) -> bool {
-        let position = committed.position();
-        let mut epochs = self.requirement.batches.iter();
-        position.cold() != self.looked_up && epochs.any(|(epoch, _)| !position.is_live(epoch))
-    }
-}
 
 impl<R: StoreReader> LocalCounter<R> {
     /// Answers from the first commit that covers `requirement`, or from the last commit once the
@@ -60,16 +40,10 @@ impl<R: StoreReader> LocalCounter<R> {
             })
         };
         // Rare paths are boxed to keep every query's future small.
-        let Answer {
-            mut coverage,
-            value,
-        } = match at_once {
+        let Answer { coverage, value } = match at_once {
             Some(answer) => answer,
             None => Box::pin(self.wait(requirement, value)).await?,
         };
-        if coverage.cold.is_some() {
-            Box::pin(self.report_cold(&mut coverage, &requirement.cold)).await?;
-        }
         let value = match value {
             PendingRead::Known(value) => value,
             other => Box::pin(self.finish(other)).await?,
@@ -82,12 +56,8 @@ impl<R: StoreReader> LocalCounter<R> {
         requirement: &ReadRequirement,
         value: impl Fn(&CommittedGuard<'_>) -> T,
     ) -> Result<Answer<T>, QueryError> {
-        let mut wanted = Wanted {
-            requirement: Cow::Borrowed(requirement),
-            looked_up: None,
-            deadline: Instant::now() + requirement.wait,
-        };
-        let mut lack = match self.look(&mut wanted, &value).await? {
+        let mut deadline = Instant::now() + requirement.wait;
+        let mut lack = match self.look(requirement, deadline, &value) {
             Ok(answer) => return Ok(answer),
             Err(lack) => lack,
         };
@@ -97,7 +67,7 @@ impl<R: StoreReader> LocalCounter<R> {
         loop {
             let mut registered = waiters.register(lack);
             // A commit before the registration did not wake this query, so look again.
-            match self.look(&mut wanted, &value).await? {
+            match self.look(requirement, deadline, &value) {
                 Ok(answer) => return Ok(answer),
                 Err(still) if still == lack => {}
                 Err(another) => {
@@ -108,50 +78,37 @@ impl<R: StoreReader> LocalCounter<R> {
             if matches!(lack, Lack::Batch(_)) {
                 self.progress.want();
             }
-            let woken = tokio::time::timeout_at(wanted.deadline, registered.woken()).await;
+            let woken = tokio::time::timeout_at(deadline, registered.woken()).await;
             if woken.is_ok_and(|told| told == Err(TaskEnded)) {
-                wanted.deadline = Instant::now();
+                deadline = Instant::now();
             }
-            match self.look(&mut wanted, &value).await? {
+            match self.look(requirement, deadline, &value) {
                 Ok(answer) => return Ok(answer),
                 Err(another) => lack = another,
             }
         }
     }
 
-    /// Answers from the last commit if it covers what is wanted or the wait is over; otherwise
-    /// returns one thing that is missing.
-    async fn look<T>(
+    /// Answers from the last commit if it covers `requirement` or the deadline has passed;
+    /// otherwise returns one thing that is missing.
+    fn look<T>(
         &self,
-        wanted: &mut Wanted<'_>,
+        requirement: &ReadRequirement,
+        deadline: Instant,
         value: impl Fn(&CommittedGuard<'_>) -> T,
-    ) -> Result<Result<Answer<T>, Lack>, QueryError> {
-        loop {
-            {
-                let committed = self.reader.committed();
-                let requirement = &*wanted.requirement;
-                if !wanted.may_be_cold(&committed) {
-                    let coverage = self.coverage_of(&committed, requirement);
-                    let covers = if requirement.barriers.is_empty() {
-                        coverage.is_full()
-                    } else {
-                        coverage.barriers
-                    };
-                    return Ok(if covers || Instant::now() >= wanted.deadline {
-                        Ok(Answer {
-                            coverage,
-                            value: value(&committed),
-                        })
-                    } else {
-                        Err(self.lack(&committed, requirement))
-                    });
-                }
-            }
-            // A position only grows, so every later commit has what this one has.
-            let position = self.position();
-            let batches = &mut wanted.requirement.to_mut().batches;
-            wanted.looked_up = position.cold();
-            *batches = self.lacking(position, std::mem::take(batches)).await?;
+    ) -> Result<Answer<T>, Lack> {
+        let committed = self.reader.committed();
+        let coverage = self.coverage_of(&committed, requirement);
+        let covers = if requirement.barriers.is_empty() {
+            coverage.is_full()
+        } else {
+            coverage.barriers
+        };
+        if covers || Instant::now() >= deadline {
+            let value = value(&committed);
+            Ok(Answer { coverage, value })
+        } else {
+            Err(self.lack(&committed, requirement))
         }
     }
 
@@ -161,7 +118,7 @@ impl<R: StoreReader> LocalCounter<R> {
             return Lack::Barrier(unseen);
         }
         if committed.complete() {
-            committed.position().live().missing(&requirement.batches)
+            committed.position().missing(&requirement.batches)
         } else {
             None
         }
@@ -169,22 +126,17 @@ impl<R: StoreReader> LocalCounter<R> {
     }
 
     /// The epochs that an answer names: at least those that changed after the commit `since`, or
-    /// all. Cold epochs appear only as a digest.
-    fn named(
-        &self,
-        committed: &CommittedState,
-        since: Option<u64>,
-        cold: &ColdEpochs,
-    ) -> (Requirement, Option<Box<EpochsDigest>>) {
+    /// all.
+    fn named(&self, committed: &CommittedState, since: Option<u64>, all: AllEpochs) -> Requirement {
         let position = committed.position();
         if self.is_alone {
-            let with_holes = since.is_none().then(|| position.live().with_holes());
-            return (with_holes.unwrap_or_default(), None);
+            let with_holes = since.is_none().then(|| position.with_holes());
+            return with_holes.unwrap_or_default();
         }
         match since.and_then(|commit| committed.changed_since(commit)) {
-            Some(changed) => (changed, None),
-            None if *cold == ColdEpochs::Omitted => (Requirement::default(), None),
-            None => (position.live().requirement(), position.cold().map(Box::new)),
+            Some(changed) => changed,
+            None if all == AllEpochs::Omitted => Requirement::default(),
+            None => position.requirement(),
         }
     }
 
@@ -199,8 +151,8 @@ impl<R: StoreReader> LocalCounter<R> {
             None if requirement.whole_position => None,
             None => Some(0),
         };
-        let (covered, cold) = self.named(committed, since, &requirement.cold);
-        let covers = || committed.position().live().covers(&requirement.batches);
+        let covered = self.named(committed, since, requirement.all_epochs);
+        let covers = || committed.position().covers(&requirement.batches);
         Coverage {
             life,
             // No commit finishes while the guard is held, so everything that a noted barrier proves
@@ -208,7 +160,6 @@ impl<R: StoreReader> LocalCounter<R> {
             barriers: self.progress.has_seen(&requirement.barriers),
             has_batches: committed.complete() && covers(),
             covered,
-            cold,
             commits,
             // The number of losses increases only after the commit that makes the store not
             // complete. In between, this ID names the previous loss, and accepting that loss has no

@@ -243,7 +243,7 @@ impl<R: StoreReader> Answers<ListQuery> for LocalCounter<R> {
 /// Why the counter lacks items, if it knows that the cluster was restored from a backup but has not
 /// received the restored data.
 fn not_restored(committed: &CommittedGuard<'_>) -> Option<LossEvidence> {
-    let holes = committed.position().live().with_holes();
+    let holes = committed.position().with_holes();
     holes.get(RESTORED_EPOCH).map(|_| LossEvidence::NotRestored)
 }
 
@@ -274,9 +274,9 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
             complete: committed.complete(),
             tenants: committed.tenants(),
             items: committed.items(),
-            epochs: committed.position().len(),
+            epochs: committed.position().len() as u64,
             last_applied,
-            holes: committed.position().live().holes() as u64,
+            holes: committed.position().holes() as u64,
             lag_ms: self.progress.lag_ms(),
             applied: task.applied,
             duplicates: task.duplicates,

@@ -207,7 +207,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         // Read this first: a loss that is reported later requires a round of its own.
         let losses = self.own.losses();
         let views = self.ask_peers(None).await;
-        let own = self.own.holding(named_by(&views)).await?;
+        let own = self.own_holding(&named_by(&views));
         let Some(noticed) = notice(&own, &views) else {
             let compared = views.into_iter().map(|view| (view.name, view.revision));
             self.compared.extend(compared);
@@ -243,7 +243,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
     ) -> Result<bool, RoundError> {
         let mut tried = Vec::new();
         loop {
-            let own = self.own.holding(noticed.clone()).await?;
+            let own = self.own_holding(noticed);
             let missing = noticed.minus(&own.position);
             if own.complete && missing.is_empty() {
                 self.report(true, &Requirement::default());
@@ -366,13 +366,11 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
                 since: since.filter(|_| barriers.is_none()),
                 barriers: barriers.unwrap_or_default().to_vec(),
                 wait,
-
-                ..ReadRequirement::default()
+                ..ReadRequirement::whole()
             };
-            let answer = self
-                .own
-                .compare_with(&**peer, requirement, self.options.ask_timeout);
-            let coverage = answer.await.ok()??;
+            let answer =
+                tokio::time::timeout(wait + self.options.ask_timeout, peer.coverage(&requirement));
+            let coverage = answer.await.ok()?.ok()?;
             Some(PeerInfo {
                 name: peer.name().to_owned(),
                 barrier: coverage.barriers,
@@ -382,6 +380,22 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         });
         let views = futures_util::future::join_all(asked).await;
         views.into_iter().flatten().collect()
+    }
+
+    /// This counter's position, restricted to the epochs in `named` and the epochs with holes.
+    fn own_holding(&self, named: &Requirement) -> Holding {
+        let committed = self.own.reader.committed();
+        let mut position = Requirement::default();
+        for (epoch, _) in named.iter() {
+            if let Some(part) = committed.position().get(epoch) {
+                position.add_all(epoch, &part.sequences);
+            }
+        }
+        position.union_with(&committed.position().with_holes());
+        Holding {
+            complete: committed.complete(),
+            position,
+        }
     }
 
     /// Logs what keeps this counter from being complete, when that changes.

@@ -16,7 +16,7 @@ use crate::task::control::{Command, ControlError, CounterControl};
 use crate::{Distrust, LocalCounter, Peers};
 use headcount_replication::{BatchId, Requirement};
 use headcount_rpc::{
-    BackupObstacle, BackupRefused, BackupSource, ColdEpochs, QueryError, ReadRequirement, Replica,
+    AllEpochs, BackupObstacle, BackupRefused, BackupSource, QueryError, ReadRequirement, Replica,
     SnapshotStream, Status,
 };
 use headcount_runtime::clock::now_ms;
@@ -148,23 +148,18 @@ impl<R: StoreReader> Backups<R> {
         let after = ReadRequirement {
             barriers: barriers.to_vec(),
             wait: PEER_TIMEOUT,
-            ..ReadRequirement::default()
+            ..ReadRequirement::whole()
         };
         let peers = (self.peers)();
-        let asked = peers.iter().map(|peer| {
-            self.counter
-                .compare_with(&**peer, after.clone(), PEER_TIMEOUT)
-        });
+        let asked = peers
+            .iter()
+            .map(|peer| tokio::time::timeout(2 * PEER_TIMEOUT, peer.coverage(&after)));
         let mut batches = Requirement::default();
         let mut doubt = (self.distrust)(self.counter.name());
-        for (peer, compared) in peers.iter().zip(join_all(asked).await) {
-            let compared = compared.map_err(|error| {
-                let why = format!(
-                    "the comparison with another counter failed: {error}; run the command again"
-                );
-                BackupRefused::NotComplete(BackupObstacle::Outage, why)
-            })?;
-            let compared = compared.unwrap_or_default();
+        for (peer, answer) in peers.iter().zip(join_all(asked).await) {
+            let Ok(Ok(compared)) = answer else {
+                continue;
+            };
             doubt.take_if(|_| compared.is_full() && (self.distrust)(peer.name()).is_none());
             batches.union_with(&compared.covered);
         }
@@ -202,7 +197,7 @@ impl<R: StoreReader> Backups<R> {
         let all = ReadRequirement {
             batches,
             wait: COVER_TIMEOUT,
-            cold: ColdEpochs::Digest,
+            all_epochs: AllEpochs::Omitted,
             ..ReadRequirement::default()
         };
         Ok(self.counter.coverage(&all).await?.has_batches)

@@ -12,8 +12,8 @@ use thiserror::Error;
 use super::barriers::NoBarrier;
 use crate::{LocalCounter, PassBarriers, Peers};
 use headcount_replication::CounterName;
-use headcount_rpc::{ColdEpochs, PAGE_EPOCHS_MAX, QueryError, ReadRequirement, Replica, Revision};
-use headcount_store::{StoreReader, StoredPosition};
+use headcount_rpc::{QueryError, comes_to_hold};
+use headcount_store::StoreReader;
 
 /// Timeout for a successor to fetch missing batches. Anti-entropy runs every few seconds.
 const COVER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -79,7 +79,7 @@ impl<R: StoreReader> Handover<R> {
             return Err(NotHandedOver::Halted);
         }
         (self.pass_barriers)().await?;
-        let position = self.own.position();
+        let position = self.own.reader.committed().position().requirement();
         let peers = (self.peers)();
         let asked = successors.iter().map(async |name| {
             let silent = |error| NotHandedOver::Silent {
@@ -88,7 +88,8 @@ impl<R: StoreReader> Handover<R> {
             };
             let peer = peers.iter().find(|peer| peer.name() == name.as_str());
             let unknown = || silent(QueryError::Unreachable("it was not discovered".into()));
-            let has_all = self.has_all(&**peer.ok_or_else(unknown)?, &position).await;
+            let peer = peer.ok_or_else(unknown)?;
+            let has_all = comes_to_hold(&**peer, &position, self.timeout).await;
             if has_all.map_err(silent)? {
                 Ok(())
             } else {
@@ -96,35 +97,5 @@ impl<R: StoreReader> Handover<R> {
             }
         });
         join_all(asked).await.into_iter().collect()
-    }
-
-    /// Whether one incarnation of `peer` has all of `position`: its live epochs, and each page of
-    /// its cold ones.
-    async fn has_all(
-        &self,
-        peer: &dyn Replica,
-        position: &StoredPosition,
-    ) -> Result<bool, QueryError> {
-        let mut part = ReadRequirement {
-            batches: position.live().requirement(),
-            wait: self.timeout,
-            cold: ColdEpochs::Digest,
-            ..ReadRequirement::default()
-        };
-        let mut after = None;
-        loop {
-            let coverage = peer.coverage(&part).await?;
-            let continues = |before: Revision| before.leads_to(coverage.revision());
-            if !coverage.has_batches || !part.since.is_none_or(continues) {
-                return Ok(false);
-            }
-            part.since = Some(coverage.revision());
-            let page = move |own: &StoredPosition| own.cold_page(after, PAGE_EPOCHS_MAX);
-            part.batches = self.own.read_position(position.clone(), page).await?;
-            after = part.batches.last_epoch();
-            if after.is_none() {
-                return Ok(true);
-            }
-        }
     }
 }

@@ -5,7 +5,6 @@
 pub(crate) mod anti_entropy;
 pub(crate) mod backup;
 pub(crate) mod barriers;
-pub(crate) mod cold_epochs;
 pub(crate) mod handover;
 pub(crate) mod merge_harm;
 pub(crate) mod peer;

@@ -4,6 +4,7 @@
 //! a snapshot that could not be read is never mistaken for a whole one.
 
 use std::iter::Peekable;
+use std::vec;
 
 use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
@@ -12,8 +13,8 @@ use super::{
 use headcount_model::{
     GroupKind, GroupName, ITEM_HASH_BYTES, ItemHash, SolePartition, TenantItems,
 };
-use headcount_replication::{Epoch, EpochPosition, Sequence};
-use headcount_store::{AllItems, CommittedState, ReadEpoch, Snapshot, StoreError, StoredPosition};
+use headcount_replication::{Epoch, EpochPosition, Position, Sequence};
+use headcount_store::{AllItems, CommittedState, Snapshot, StoreError};
 
 /// Bytes of an entry of the position before its ranges.
 const ENTRY_BYTES: usize = 34;
@@ -27,7 +28,7 @@ pub struct SnapshotEncoder {
     /// Items that were read and are not encoded yet.
     held: Option<TenantItems>,
     /// The epochs that are not wholly encoded yet.
-    epochs: Peekable<Box<dyn Iterator<Item = ReadEpoch> + Send>>,
+    epochs: Peekable<vec::IntoIter<(Epoch, EpochPosition)>>,
     /// The number of encoded ranges of the first remaining epoch.
     ranges_done: usize,
     frames: Frames,
@@ -59,9 +60,10 @@ impl SnapshotEncoder {
             readings,
             ..
         } = snapshot;
-        let epochs: Box<dyn Iterator<Item = _> + Send> = Box::new(committed.position().epochs());
+        let epochs = committed.position().iter();
+        let epochs = Vec::from_iter(epochs.map(|(epoch, part)| (epoch, part.into_owned())));
         Self {
-            epochs: epochs.peekable(),
+            epochs: epochs.into_iter().peekable(),
             ranges_done: 0,
             committed,
             groups: Box::new(items.chain(readings)),
@@ -92,10 +94,9 @@ impl SnapshotEncoder {
     }
 
     /// The next frame of the position; `None` if there are no more entries.
-    fn position(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
+    fn position(&mut self) -> Option<Vec<u8>> {
         let mut content = vec![KIND_POSITION];
-        while let Some(epoch) = self.epochs.peek() {
-            let (key, part) = epoch.as_ref().map_err(Clone::clone)?;
+        while let Some((key, part)) = self.epochs.peek() {
             let ranges = ranges_of(part, self.ranges_done);
             if content.len() + ENTRY_BYTES + ranges.len() * RANGE_BYTES > FRAME_BYTES_MAX {
                 break;
@@ -107,7 +108,7 @@ impl SnapshotEncoder {
                 self.epochs.next();
             }
         }
-        Ok((content.len() > 1).then(|| self.frames.frame(&content)))
+        (content.len() > 1).then(|| self.frames.frame(&content))
     }
 
     /// The next frame of keys; `None` if there are no more.
@@ -189,8 +190,8 @@ impl Iterator for SnapshotEncoder {
             return Some(Ok(self.head()));
         }
         if self.stage == Stage::Position {
-            if let Some(frame) = self.position().transpose() {
-                return Some(frame.inspect_err(|_| self.stage = Stage::Nothing));
+            if let Some(frame) = self.position() {
+                return Some(Ok(frame));
             }
             self.stage = Stage::Keys;
         }
@@ -244,13 +245,12 @@ pub(super) fn checksum(number: u64, content: &[u8]) -> u32 {
 }
 
 /// The number of entries: one for each epoch, and more for one with very many holes.
-fn entries(position: &StoredPosition) -> u64 {
+fn entries(position: &Position) -> usize {
     let ranges = position
-        .live()
         .iter()
         .map(|(.., part)| part.sequences.beyond().len());
     let more = ranges.map(|ranges| ranges.saturating_sub(1) / RANGES_MAX);
-    position.len() + more.sum::<usize>() as u64
+    position.len() + more.sum::<usize>()
 }
 
 /// At most [`RANGES_MAX`] ranges, starting at the range `first`.

@@ -113,10 +113,7 @@ fn check_round_trip(items: &Items, epochs: &[(u128, u64, u64)], piece: usize) {
     assert!(frames.iter().all(|frame| frame.len() <= longest));
     let parts = decode(&frames.concat(), piece).expect("intact");
     let (position, decoded) = gather(parts);
-    assert_eq!(
-        &position,
-        snapshot(items, epochs).committed.position().live()
-    );
+    assert_eq!(&position, snapshot(items, epochs).committed.position());
     let mut expected = items.clone();
     for hashes in expected.values_mut() {
         hashes.sort_unstable();

@@ -268,7 +268,7 @@ mod tests {
                 let sequences = Sequences::from_parts(0, ranges);
                 let sequences = sequences.unwrap_or_else(|| Sequences::up_to(1));
                 single.add_all(id.epoch, &sequences);
-                let covers = reader.committed().position().live().covers(&single);
+                let covers = reader.committed().position().covers(&single);
                 prop_assert_eq!(covers, seen.contains(&id));
             }
         }
@@ -290,7 +290,7 @@ mod tests {
         apply(&mut store, &Batch::accepting(id, 0, acceptance)).expect("applies");
         store.commit().expect("commits");
         let reader = store.reader();
-        assert_eq!(reader.committed().position().live().holes(), 0);
+        assert_eq!(reader.committed().position().holes(), 0);
         assert!(
             !reader.committed().complete(),
             "the counter's task decides that"

@@ -331,7 +331,7 @@ mod tests {
         let delivered = || Delivered::Batches(vec![Arc::new(Batch::new(barrier, 0, Vec::new()))]);
         peer.log.send(delivered()).expect("it runs");
         assert!(peer.has_passed(barrier, TEST_TIMEOUT).await);
-        let position = peer.counter.reader.committed().position().live().clone();
+        let position = peer.counter.reader.committed().position().clone();
         own.control.send(Command::Begin).await.expect("it runs");
         own.finish_at(position, 0).await;
         assert!(!own.has_passed(barrier, Duration::ZERO).await);

@@ -419,17 +419,14 @@ fn log_fork(epoch: Epoch) {
 }
 
 impl<S: Store, D: Deliveries> CounterTask<S, D> {
-    /// Asserts that readers see every batch that is about to be acknowledged. Cold epochs are not
-    /// searched, because that would read the disk.
+    /// Asserts that readers see every batch that is about to be acknowledged.
     fn assert_committed(&self) {
         let reader = self.store.reader();
         let committed = reader.committed();
         let position = committed.position();
         for id in &self.recorded {
-            let is_committed = match position.live().get(id.epoch) {
-                Some(epoch) => epoch.sequences.contains(id.sequence),
-                None => position.cold().is_some(),
-            };
+            let is_committed =
+                (position.get(id.epoch)).is_some_and(|epoch| epoch.sequences.contains(id.sequence));
             assert!(
                 is_committed,
                 "a batch must be committed before it is acknowledged: {id:?}"

@@ -3,7 +3,6 @@
 //! Invariant: a position only grows. It determines coverage, never counts: the seen-set makes
 //! counts exact, so a wrong position could delay or repeat work but not change a count.
 
-pub(crate) mod epochs_digest;
 pub(crate) mod lineage;
 pub(crate) mod requirement;
 pub(crate) mod sequences;

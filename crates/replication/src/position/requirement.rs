@@ -88,19 +88,6 @@ impl Requirement {
         self.epochs.get(at).map(|(_, sequences)| sequences)
     }
 
-    /// The epochs that follow `after`, in order.
-    pub fn iter_after(&self, after: Option<Epoch>) -> impl Iterator<Item = (Epoch, &Sequences)> {
-        let first = self.epochs.partition_point(|(of, _)| Some(*of) <= after);
-        self.epochs[first..]
-            .iter()
-            .map(|(epoch, sequences)| (*epoch, sequences))
-    }
-
-    /// The last epoch in sort order.
-    pub fn last_epoch(&self) -> Option<Epoch> {
-        self.epochs.last().map(|(of, _)| *of)
-    }
-
     /// The number of epochs.
     pub fn len(&self) -> usize {
         self.epochs.len()

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::{GROUP_EPOCHS_MAX, GROUP_QUERIES_MAX, Request};
 use crate::requirement::wait_ms;
 use crate::{
-    Answer, ColdEpochs, Counts, CountsQuery, Coverage, QueryError, ReadRequirement, Revision,
+    AllEpochs, Answer, Counts, CountsQuery, Coverage, QueryError, ReadRequirement, Revision,
 };
 use headcount_model::TenantName;
 use headcount_replication::{BatchId, Requirement};
@@ -54,8 +54,8 @@ struct QueryJson<'a> {
     whole_position: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     since: Option<Revision>,
-    #[serde(default, skip_serializing_if = "ColdEpochs::is_named")]
-    cold: ColdEpochs,
+    #[serde(rename = "cold", default, skip_serializing_if = "AllEpochs::is_listed")]
+    all_epochs: AllEpochs,
 }
 
 impl Serialize for CountsGroup {
@@ -71,7 +71,7 @@ impl Serialize for CountsGroup {
                 wait: requirement.wait,
                 whole_position: requirement.whole_position,
                 since: requirement.since,
-                cold: requirement.cold.clone(),
+                all_epochs: requirement.all_epochs,
             });
         let queries = queries.collect();
         GroupJson {
@@ -125,7 +125,7 @@ impl TryFrom<GroupJson<'_>> for CountsGroup {
                     wait: json.wait,
                     whole_position: json.whole_position,
                     since: json.since,
-                    cold: json.cold,
+                    all_epochs: json.all_epochs,
                 },
             })
         };

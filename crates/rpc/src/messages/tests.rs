@@ -9,15 +9,11 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    Answer, ColdEpochs, Contains, ContainsQuery, Counts, CountsQuery, Coverage, ListQuery, Listing,
+    AllEpochs, Answer, Contains, ContainsQuery, Counts, CountsQuery, Coverage, ListQuery, Listing,
     Query, QueryError, ReadRequirement, Revision, Scanned, Status, TenantRange, UsageQuery,
 };
-use headcount_model::{
-    ItemHash, Measure, Period, Quarter, SolePartition, TenantName, Usage, UsageKind,
-};
-use headcount_replication::{
-    BatchId, Epoch, EpochsDigest, LossId, Requirement, SEQUENCE_MAX, Sequences,
-};
+use headcount_model::{ItemHash, Measure, Period, Quarter, TenantName, Usage, UsageKind};
+use headcount_replication::{BatchId, Epoch, LossId, Requirement, SEQUENCE_MAX, Sequences};
 
 fn tenant() -> impl Strategy<Value = TenantName> {
     "[a-z\"\\\\é /]{1,8}".prop_map(|name| TenantName::new(&name).expect("valid"))
@@ -48,14 +44,10 @@ fn requirement() -> impl Strategy<Value = ReadRequirement> {
     });
     let barriers = prop::collection::vec(barrier, 0..3);
     let since = any::<Option<(u64, u64)>>();
-    let after = |epoch: Option<u128>| epoch.map(|epoch| Box::new((SolePartition, Epoch(epoch))));
-    let page = any::<Option<u128>>()
-        .prop_map(after)
-        .prop_map(ColdEpochs::Page);
-    let cold = prop_oneof![Just(ColdEpochs::Named), Just(ColdEpochs::Digest), page];
-    (batches(), barriers, any::<(u64, bool)>(), since, cold).prop_map(
-        |(batches, barriers, (wait_ms, whole_position), since, cold)| ReadRequirement {
-            cold,
+    let all = prop_oneof![Just(AllEpochs::Listed), Just(AllEpochs::Omitted)];
+    (batches(), barriers, any::<(u64, bool)>(), since, all).prop_map(
+        |(batches, barriers, (wait_ms, whole_position), since, all_epochs)| ReadRequirement {
+            all_epochs,
             batches,
             barriers,
             wait: Duration::from_millis(wait_ms),
@@ -73,7 +65,6 @@ fn coverage() -> impl Strategy<Value = Coverage> {
             life,
             barriers,
             has_batches,
-            cold: barriers.then(|| Box::new(EpochsDigest::of(&covered))),
             covered,
             commits,
             loss: loss.map(LossId),
@@ -496,7 +487,7 @@ fn inconsistent_messages_are_refused() {
 
 /// Nodes of 0.11 send and expect the fields of a partition.
 #[test]
-fn ids_pages_and_counts_keep_their_partition_in_json() {
+fn ids_and_counts_keep_their_partition_in_json() {
     let id = BatchId {
         epoch: Epoch(0xab),
         sequence: 4,
@@ -507,9 +498,12 @@ fn ids_pages_and_counts_keep_their_partition_in_json() {
     assert_eq!(serde_json::from_str::<BatchId>(&json).expect("read"), id);
     let other = serde_json::from_str::<BatchId>(&json.replace(":0,", ":3,"));
     assert!(other.is_err_and(|error| error.to_string().contains("partition 3")));
-    let page = ColdEpochs::Page(Some(Box::new((SolePartition, id.epoch))));
-    let page = serde_json::to_string(&page).expect("written");
-    assert_eq!(page, format!(r#"{{"page":[0,"{epoch}"]}}"#));
     let counts = serde_json::to_string(&Counts(vec![3, 0]));
     assert_eq!(counts.expect("written"), "[[3],[0]]");
+}
+
+#[test]
+fn a_node_of_0_11_that_allows_a_digest_gets_all_epochs() {
+    let asked = serde_json::from_str::<AllEpochs>(r#""digest""#);
+    assert_eq!(asked.expect("read"), AllEpochs::Listed);
 }

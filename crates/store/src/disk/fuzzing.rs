@@ -34,8 +34,8 @@ fn renew(store: &mut DiskStore, byte: u8) -> Result<(), StoreError> {
 }
 
 /// Returns the files of a killed store, by name: a run, a checkpoint, some commits in the journal.
-/// If it `is_dated`, runs and journal have the ledger of events too. Generation and cold epochs
-/// come last, so that the indexes of the other files do not change.
+/// If it `is_dated`, runs and journal have the ledger of events too. The generation comes
+/// last, so that the indexes of the other files do not change.
 ///
 /// # Errors
 /// Only errors of the simulated disk, which reports none.
@@ -62,13 +62,7 @@ pub fn sample(is_dated: bool) -> Result<StoreFiles, StoreError> {
         let bytes = files.open_file(&name)?.read_all(u64::MAX)?;
         all.push((name, bytes));
     }
-    all.sort_by_cached_key(|(name, _)| {
-        (
-            name.starts_with("epochs-"),
-            name == generation::NAME,
-            name.clone(),
-        )
-    });
+    all.sort_by_cached_key(|(name, _)| (name == generation::NAME, name.clone()));
     Ok(all)
 }
 
@@ -82,7 +76,7 @@ pub fn backup_index_again(bytes: &[u8]) -> Option<Vec<u8>> {
 pub fn seal(name: &str, bytes: &mut [u8]) {
     if name == manifest::NAME || name == generation::NAME {
         seal_end(bytes);
-    } else if name.starts_with("checkpoint-") || name.starts_with("epochs-") {
+    } else if name.starts_with("checkpoint-") {
         seal_checkpoint(bytes);
     } else if name.starts_with("journal-") {
         seal_journal(bytes);
@@ -356,7 +350,6 @@ pub fn exercise(files: &StoreFiles) -> Result<(), StoreError> {
     // The differences are ignored: a store with corrected checksums may contain anything.
     recount(&reader)?;
     is_ledger_right(&reader)?;
-    reader.committed().position().whole()?;
     for item in (0..2 * ITEMS).step_by(7) {
         if let Some(tenant) = tenant(item) {
             reader.contains(&tenant, &ItemHash::of_id(&item.to_string()))?;

@@ -32,8 +32,8 @@
 //! |---|---|---|
 //! | `journal-N` | the commits since the checkpoint, one record each | `journal`, `record` |
 //! | `run-N` | ascending keys and rows, with indexes and filter | `run` |
-//! | `checkpoint-N` | totals, live epochs, completeness | `checkpoint` |
-//! | `epochs-N` | cold epochs, ascending | `epoch_file` |
+//! | `checkpoint-N` | totals, position, completeness | `checkpoint` |
+//! | `epochs-N` | old epochs, up to release 0.11 | `cold_epochs` |
 //! | `GENERATION` | the generation that the queue on the broker holds too | `generation` |
 //! | `journal-spare.tmp` | a flushed segment that becomes the next segment | `journal` |
 //! | `room-reserve.tmp` | reserved space for a flush on a full disk | `disk_space` |
@@ -126,13 +126,6 @@
 //! (`purge_space`). A reopening, which makes the name usable again, then rewrites the runs with the
 //! mark, and replaces them in one manifest update.
 //!
-//! # Cold epochs
-//!
-//! The position has an epoch for each incarnation of any coordinator, for ever. When a checkpoint
-//! would have more than [`DiskOptions::live_epochs_max`], the epochs without holes that have not
-//! changed recently are merged into a new file (`epoch_spill`), which later checkpoints share. A
-//! look-up reads one frame of it. A batch of a cold epoch makes the epoch live again.
-//!
 //! # Ingest
 //!
 //! An ingest adds another store's snapshot while commits continue. It writes the keys that the
@@ -200,7 +193,7 @@
 //! |---|---|
 //! | ids | none but the disk: 96 bits of hash each, up to 18 bytes with filter and index |
 //! | tenants | none but the disk: a name in each run; their number is exact up to 16384 |
-//! | epochs | none but the disk: 35 bytes each; above 8192, a flush moves them out of memory |
+//! | epochs | none: all are in memory and in each checkpoint |
 //! | a segment of the journal | 64 MiB and one commit, which has at most 256 MiB |
 //! | runs | 64, then commits wait; one run may have all items |
 //! | open files | 160 |
@@ -266,9 +259,6 @@ pub struct DiskOptions {
     pub journal_ahead_bytes: u64,
     /// Interval at which a full store checks whether the disk has space again.
     pub space_check_interval: Duration,
-    /// Number of epochs without holes above which a flush moves most of them to the disk. As many
-    /// new ones cause a flush.
-    pub live_epochs_max: usize,
 }
 
 /// Two memtables of 917504 keys: about a second of heavy traffic between flushes, with little
@@ -284,9 +274,6 @@ pub(crate) const JOURNAL_AHEAD_BYTES_DEFAULT: u64 = 1 << 20;
 /// cost almost nothing.
 pub(crate) const SPACE_CHECK_INTERVAL_DEFAULT: Duration = Duration::from_millis(500);
 
-/// Far more than there are coordinators at one time, and few enough to be named in one answer.
-pub(crate) const LIVE_EPOCHS_MAX_DEFAULT: usize = 8_192;
-
 impl Default for DiskOptions {
     fn default() -> Self {
         Self {
@@ -295,7 +282,6 @@ impl Default for DiskOptions {
             opening_filter_bytes_max: OPENING_FILTER_BYTES_MAX_DEFAULT,
             journal_ahead_bytes: JOURNAL_AHEAD_BYTES_DEFAULT,
             space_check_interval: SPACE_CHECK_INTERVAL_DEFAULT,
-            live_epochs_max: LIVE_EPOCHS_MAX_DEFAULT,
         }
     }
 }

@@ -19,7 +19,6 @@ pub(super) fn options() -> DiskOptions {
         memory_bytes_max: 2 * 64 * 48,
         segment_bytes_max: 1 << 20,
         journal_ahead_bytes: 512,
-        live_epochs_max: 2,
         ..DiskOptions::default()
     }
 }
@@ -49,16 +48,16 @@ pub(super) fn count(store: &mut DiskStore, item: u64) -> Result<(), StoreError> 
     store.commit()
 }
 
-/// Makes a store with [`ITEMS`] items: a run, a checkpoint, cold epochs, commits in the journal.
+/// Makes a store with [`ITEMS`] items: a run, a checkpoint, commits in the journal.
 pub(super) fn sample(files: &SimFiles) -> Result<DiskStore, StoreError> {
     let mut store = open(files)?;
-    let mut cold = Position::default();
+    let mut earlier = Position::default();
     for epoch in (10..20).map(Epoch) {
         let sequence = 1;
-        cold.record(BatchId { epoch, sequence }, 0);
+        earlier.record(BatchId { epoch, sequence }, 0);
     }
     store.begin_ingest()?;
-    store.finish_ingest(&cold, false)?;
+    store.finish_ingest(&earlier, false)?;
     for item in 0..ITEMS {
         count(&mut store, item)?;
         // Makes the files deterministic, except for the salt of the journal.

@@ -1,4 +1,4 @@
-//! The checkpoint: totals, live epochs and completeness as of one commit.
+//! The checkpoint: totals, position and completeness as of one commit.
 //!
 //! Invariant: a checkpoint and the runs of the same manifest contain the same commits.
 //!
@@ -70,7 +70,7 @@ impl Image {
             complete: u8::from(committed.complete()),
             items: committed.totals.ids,
             tenants: tenants.len() as u32,
-            epochs: committed.position().live().len() as u32,
+            epochs: committed.position().len() as u32,
         };
         out.frame.extend_from_slice(&head.encode());
         out.end_frame()?;
@@ -79,7 +79,7 @@ impl Image {
             out.end_full_frame()?;
         }
         out.end_frame()?;
-        for (epoch, part) in committed.position().live().iter() {
+        for (epoch, part) in committed.position().iter() {
             encode_epoch(&mut out.frame, epoch, &part);
             out.end_full_frame()?;
         }
@@ -88,7 +88,7 @@ impl Image {
 }
 
 /// Appends an epoch.
-pub(crate) fn encode_epoch(out: &mut Vec<u8>, epoch: Epoch, part: &EpochPosition) {
+fn encode_epoch(out: &mut Vec<u8>, epoch: Epoch, part: &EpochPosition) {
     let head = EpochHead {
         partition: SolePartition::NUMBER,
         epoch: epoch.0,

@@ -2,10 +2,9 @@
 //! are.
 //!
 //! Invariant: a committed state changes only by a whole commit, ingest or reopening, so totals and
-//! position that are read together belong to the same commit. Epochs may become live or cold
-//! between commits.
+//! position that are read together belong to the same commit.
 
-use std::collections::BTreeSet;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use headcount_model::{ErasedTenants, GroupName, Horizon};
@@ -14,9 +13,8 @@ use headcount_replication::{Epoch, EpochPosition, Position, Requirement};
 use super::distinct::DistinctNames;
 use super::key_totals::KeyTotals;
 use super::recent_epochs::RecentEpochs;
-use super::stored_position::EpochSpill;
 use super::tenants::Tenants;
-use crate::{StoreError, StoredPosition, WriteBatch};
+use crate::WriteBatch;
 
 /// Totals and position of one commit. Copies share most of it.
 #[derive(Debug, Clone)]
@@ -33,7 +31,7 @@ pub struct CommittedState {
     /// How often names were reopened since the store was opened. Only a reopening lets a removed
     /// key be inserted again.
     pub(crate) reopenings: u64,
-    pub(crate) position: StoredPosition,
+    pub(crate) position: Position,
     /// The number of commits since the store was opened, and of those that were recovered then.
     commits: u64,
     recent: RecentEpochs,
@@ -61,7 +59,7 @@ impl CommittedState {
             horizon: Horizon::NONE,
             has_provisional: false,
             reopenings: 0,
-            position: position.into(),
+            position,
             commits: 0,
             recent: RecentEpochs::default(),
             complete,
@@ -139,7 +137,7 @@ impl CommittedState {
     }
 
     /// The applied batches.
-    pub fn position(&self) -> &StoredPosition {
+    pub fn position(&self) -> &Position {
         &self.position
     }
 
@@ -156,7 +154,7 @@ impl CommittedState {
         let changed = self.recent.since(commit)?;
         let mut covered = Requirement::default();
         for epoch in changed {
-            if let Some(part) = self.position.live.get(epoch) {
+            if let Some(part) = self.position.get(epoch) {
                 covered.add_all(epoch, &part.sequences);
             }
         }
@@ -166,7 +164,7 @@ impl CommittedState {
     /// The epoch that changed last in this incarnation, with its part of the position.
     pub fn last_changed(&self) -> Option<(Epoch, EpochPosition)> {
         let epoch = self.recent.last()?;
-        let part = self.position.live.get(epoch)?;
+        let part = self.position.get(epoch)?;
         Some((epoch, part.into_owned()))
     }
 
@@ -175,8 +173,8 @@ impl CommittedState {
         self.complete
     }
 
-    /// Applies one commit, whose groups must already be in `tenants`. None of its epochs may be
-    /// cold. The caller subtracts the keys hidden by new erasure marks from the totals.
+    /// Applies one commit, whose groups must already be in `tenants`. The caller subtracts the
+    /// keys hidden by new erasure marks from the totals.
     pub(crate) fn apply(&mut self, staged: &WriteBatch, tenants: &Tenants) {
         self.commits += 1;
         self.tenants.add(staged.tenants());
@@ -187,7 +185,7 @@ impl CommittedState {
             Arc::make_mut(&mut self.erased).extend(staged.erased().iter().cloned());
         }
         for &(id, checksum) in staged.records() {
-            self.position.live.record(id, checksum);
+            self.position.record(id, checksum);
             self.recent.note(self.commits, id.epoch);
         }
         if let Some(complete) = staged.complete() {
@@ -217,29 +215,15 @@ impl CommittedState {
 
     /// Ends an ingest: the position becomes the union of both, and the state complete if `complete`
     /// is true.
-    pub(crate) fn end_ingest(
-        &mut self,
-        position: &Position,
-        complete: bool,
-    ) -> Result<(), StoreError> {
-        let changed = self.position.union_with(position)?;
-        let changed: Vec<_> = changed.iter().map(|(epoch, _)| epoch).collect();
+    pub(crate) fn end_ingest(&mut self, position: &Position, complete: bool) {
+        let is_new = |(epoch, theirs): &(Epoch, Cow<'_, EpochPosition>)| {
+            let ours = self.position.get(*epoch);
+            !ours.is_some_and(|ours| ours.sequences.includes(&theirs.sequences))
+        };
+        let changed = Vec::from_iter(position.iter().filter(is_new).map(|(epoch, _)| epoch));
+        self.position.union_with(position);
         self.commits += 1;
         self.recent.note_all(self.commits, &changed);
         self.complete |= complete;
-        Ok(())
-    }
-
-    /// The epochs with holes, and the `recent` ones that changed last.
-    pub(crate) fn active_epochs(&self, recent: usize) -> Position {
-        let recent: BTreeSet<Epoch> = self.recent.last_first().take(recent).collect();
-        let live = self.position.live();
-        live.filtered(|key, part| recent.contains(&key) || !part.sequences.beyond().is_empty())
-    }
-
-    /// Frees the epochs that a new file has.
-    pub(crate) fn note_spill(&mut self, spill: &EpochSpill) {
-        self.position.note_spill(spill);
-        self.recent.forget(|key| !self.position.is_live(key));
     }
 }

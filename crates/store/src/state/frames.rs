@@ -7,8 +7,6 @@
 //! these; then frames, each with the length of its content in bytes (u32), CRC-32 (u32) of its
 //! offset in the file (u64) and its content, content.
 
-use std::sync::Arc;
-
 use crate::StoreError;
 use crate::fs::vfs::{DiskFile, Files, SYNC_BYTES};
 use crate::util::bytes::{Cursor, Format, layout};
@@ -106,10 +104,10 @@ fn checksum(at: u64, content: &[u8]) -> u32 {
 /// Reads the frames of a file one by one, so that little memory is needed beyond the committed
 /// state.
 pub(crate) struct FrameReader {
-    file: Arc<DiskFile>,
+    file: DiskFile,
     pub(crate) len: u64,
     /// The offsets of the frame in `frame` and of the next frame.
-    pub(crate) at: u64,
+    at: u64,
     next: u64,
     pub(crate) frame: Vec<u8>,
 }
@@ -129,23 +127,12 @@ impl FrameReader {
         }
         file.check_numbered_head(format, number)?;
         Ok(Self {
-            file: Arc::new(file),
+            file,
             len,
             at: 0,
             next: HEAD_BYTES as u64,
             frame: Vec::new(),
         })
-    }
-
-    /// Another reader of the file, whose next frame is at `offset`.
-    pub(crate) fn starting_at(&self, offset: u64) -> Self {
-        Self {
-            file: Arc::clone(&self.file),
-            len: self.len,
-            at: offset,
-            next: offset,
-            frame: Vec::new(),
-        }
     }
 
     /// Loads the next frame. Returns `false` at the end of the file.

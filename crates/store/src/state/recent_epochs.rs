@@ -58,22 +58,9 @@ impl RecentEpochs {
         (commit >= self.forgotten).then(|| later.map(|&(_, epoch)| epoch))
     }
 
-    /// Forgets the changes up to the last change of an epoch that `is_cold`.
-    pub(crate) fn forget(&mut self, is_cold: impl Fn(Epoch) -> bool) {
-        if let Some(at) = self.changes.iter().rposition(|&(_, epoch)| is_cold(epoch)) {
-            self.forgotten = self.changes[at].0;
-            self.changes.drain(..=at);
-        }
-    }
-
-    /// The listed epochs, beginning with the one that changed last.
-    pub(crate) fn last_first(&self) -> impl Iterator<Item = Epoch> {
-        self.changes.iter().rev().map(|&(_, epoch)| epoch)
-    }
-
     /// The epoch that changed last.
     pub(crate) fn last(&self) -> Option<Epoch> {
-        self.last_first().next()
+        self.changes.back().map(|&(_, epoch)| epoch)
     }
 }
 

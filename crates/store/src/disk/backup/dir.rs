@@ -20,7 +20,8 @@ use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{DiskFile, Files, SYNC_BYTES, TEMPORARY};
 use crate::origin::{self, OriginFile};
 use crate::state::checkpoint;
-use crate::state::epoch_file::EpochFile;
+use crate::state::cold_epochs;
+use headcount_replication::Position;
 
 /// Bytes that are compared at once.
 const COMPARED_BYTES: u64 = 256 * 1024;
@@ -115,7 +116,7 @@ impl BackupDir {
         let mut has = Vec::new();
         // These two are sent each time, and a damaged copy would look like a fork.
         read_or_mark(&**files, BackupFile::Epochs(manifest.epochs), || {
-            EpochFile::open(&**files, manifest.epochs, |_, _| {})
+            cold_epochs::read(&**files, manifest.epochs, &mut Position::default())
         })?;
         read_or_mark(
             &**files,

@@ -174,7 +174,7 @@ impl DiskReader {
         for file in index.files() {
             match file {
                 BackupFile::Run(_) => {}
-                BackupFile::Checkpoint(_) if numbers.is_some() => {}
+                BackupFile::Checkpoint(_) | BackupFile::Epochs(_) if numbers.is_some() => {}
                 _ => entries.push(open(files, file)?),
             }
         }
@@ -240,7 +240,7 @@ fn flush_in_memory(
     entries.push(written(BackupFile::Checkpoint(of_checkpoint)));
     manifest.commit = unflushed.image.commit;
     let horizon = unflushed.image.committed.horizon();
-    manifest.set_checkpoint(of_checkpoint, horizon, false);
+    manifest.set_checkpoint(of_checkpoint, horizon);
     Ok(entries)
 }
 

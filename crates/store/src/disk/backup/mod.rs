@@ -108,7 +108,7 @@ impl BackupFile {
         match self {
             Self::Run(number) => super::run::name(number),
             Self::Checkpoint(number) => crate::state::checkpoint::name(number),
-            Self::Epochs(number) => crate::state::epoch_file::name(number),
+            Self::Epochs(number) => crate::state::cold_epochs::name(number),
         }
     }
 }

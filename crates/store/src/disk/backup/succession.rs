@@ -13,7 +13,7 @@ use crate::data_dir::LOCAL_COUNTER;
 use crate::disk::DiskOptions;
 use crate::disk::chunk::record::Record;
 use crate::fs::vfs::Files;
-use crate::state::checkpoint;
+use crate::state::{checkpoint, cold_epochs};
 use crate::{AllItems, Snapshot, StoreError, StoreReader};
 use headcount_model::{GroupName, ItemHash, TenantName};
 use headcount_replication::Position;
@@ -103,10 +103,8 @@ impl Backup<'_> {
             let commit = manifest.commit;
             let state = checkpoint::read(&**self.files, number, commit)?;
             let mut position = state.position;
-            if manifest.epochs != 0 {
-                position.open_cold(&**self.files, manifest.epochs)?;
-            }
-            position.whole()
+            cold_epochs::read(&**self.files, manifest.epochs, &mut position)?;
+            Ok(position)
         };
         match read() {
             Err(error) if is_damage(&error) => Ok(None),

@@ -28,6 +28,7 @@ use crate::fs::dir_lock::DirLock;
 use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{Files, TEMPORARY};
 use crate::state::checkpoint::{self, Image};
+use crate::state::cold_epochs;
 use crate::state::key_totals::KeyTotals;
 use crate::{CommittedState, Key, StoreError};
 use headcount_model::{GroupName, Horizon, ItemHash};
@@ -267,9 +268,7 @@ fn read_committed_state(
     };
     committed.has_provisional = manifest.has_provisional;
     committed.horizon = manifest.horizon;
-    if manifest.epochs != 0 {
-        committed.position.open_cold(files, manifest.epochs)?;
-    }
+    cold_epochs::read(files, manifest.epochs, &mut committed.position)?;
     let differs = || StoreError::Damaged {
         path: files.path(manifest::NAME),
         offset: 0,
@@ -394,12 +393,6 @@ impl<'r> Replay<'r> {
             let number = reader.next_commit().saturating_sub(1);
             if number > self.derived {
                 self.memtable.derive(&keys, &commit.older);
-            }
-            let position = &mut self.committed.position;
-            for (id, _) in staged.records() {
-                if let Some(part) = position.get(id.epoch)? {
-                    position.revive(id.epoch, part);
-                }
             }
             self.committed.apply(&staged, &self.memtable.tenants);
             self.apply_readings(&commit.readings, number > self.lines_derived)?;

@@ -27,8 +27,7 @@ const FORMAT: Format = Format {
     version: 2,
     what: "a manifest",
 };
-/// Version 3: there is a file of cold epochs. Stores without one keep version 2, which earlier
-/// releases read.
+/// Version 3: there is a file of cold epochs.
 const WITH_EPOCHS: Format = Format {
     version: 3,
     ..FORMAT
@@ -212,13 +211,11 @@ impl Manifest {
         }
     }
 
-    /// Records a new checkpoint and its horizon. A new file of epochs has the same number.
-    pub(crate) fn set_checkpoint(&mut self, number: u64, horizon: Horizon, has_new_epochs: bool) {
+    /// Records a new checkpoint and its horizon. The checkpoint has all epochs.
+    pub(crate) fn set_checkpoint(&mut self, number: u64, horizon: Horizon) {
         self.checkpoint = number;
         self.horizon = horizon;
-        if has_new_epochs {
-            self.epochs = number;
-        }
+        self.epochs = 0;
     }
 
     /// The invariant that this manifest would break by replacing `previous`, if any.

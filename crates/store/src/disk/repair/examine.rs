@@ -21,10 +21,11 @@ use crate::disk::run::head::Filtered;
 use crate::disk::run::{self, Run};
 use crate::fs::vfs::Files;
 use crate::state::checkpoint;
-use crate::state::epoch_file::EpochFile;
+use crate::state::cold_epochs;
 use crate::util::hash::{STORED_SEEDS, name_hash};
 use headcount_model::plural::{agree, counted, counted_as};
 use headcount_model::{GroupKind, GroupName, ItemHash};
+use headcount_replication::Position;
 
 /// The number of damaged places that are described: 400 MB of blocks, in 20 MB of text.
 const DESCRIBED_MAX: usize = 100_000;
@@ -159,9 +160,8 @@ impl Examination {
             let commit = manifest.commit;
             checkpoint::read(files, number, commit).err()
         });
-        let of_epochs = (manifest.epochs != 0)
-            .then(|| EpochFile::open(files, manifest.epochs, |_, _| {}).err());
-        for error in [of_checkpoint, of_epochs].into_iter().flatten().flatten() {
+        let of_epochs = cold_epochs::read(files, manifest.epochs, &mut Position::default()).err();
+        for error in of_checkpoint.flatten().into_iter().chain(of_epochs) {
             self.note(format_args!("{error}; it has no items"));
         }
     }

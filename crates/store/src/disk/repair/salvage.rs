@@ -34,7 +34,7 @@ use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run, block_at, kinds};
 use crate::fs::vfs::Files;
 use crate::state::checkpoint::{self, Image};
-use crate::state::epoch_file;
+use crate::state::cold_epochs;
 use crate::{CommittedState, StoreError};
 use headcount_model::{GroupName, ItemHash, KEYS_FILE};
 use headcount_replication::{EpochPosition, Position, Sequences};
@@ -196,16 +196,16 @@ fn finish(
 ) -> Result<Option<StoreError>, StoreError> {
     let mut damage = None;
     if manifest.checkpoint > 0 {
-        damage = copy_position(from, to, &manifest, &mut committed)?;
+        damage = copy_position(from, &manifest, &mut committed).err();
     } else if !manifest.runs.is_empty() {
         // Restored ids are the first run, whose totals need a checkpoint.
         manifest.checkpoint = manifest.next_number;
         manifest.next_number += 1;
     }
+    manifest.epochs = 0;
     if damage.is_some() {
-        manifest.epochs = 0;
         // The runs have the batches before those of the journal.
-        committed.end_ingest(of_journal, true)?;
+        committed.end_ingest(of_journal, true);
     }
     if manifest.checkpoint > 0 {
         Image::of(&committed, manifest.commit).write(to, manifest.checkpoint)?;
@@ -318,28 +318,15 @@ impl Copies {
     }
 }
 
-/// Adds the live epochs to `committed`, and copies the file of cold epochs. Returns the damage that
-/// prevents either step.
+/// Adds the stored position to `committed`, as far as it can be read.
 fn copy_position(
     from: &dyn Files,
-    to: &dyn Files,
     manifest: &Manifest,
     committed: &mut CommittedState,
-) -> Result<Option<StoreError>, StoreError> {
-    let number = manifest.checkpoint;
-    let commit = manifest.commit;
-    let mut before = match checkpoint::read(from, number, commit) {
-        Ok(before) => before,
-        Err(damage) => return Ok(Some(damage)),
-    };
-    committed.end_ingest(before.position().live(), before.complete())?;
-    if manifest.epochs != 0 {
-        if let Err(damage) = before.position.open_cold(from, manifest.epochs) {
-            return Ok(Some(damage));
-        }
-        copy(from, to, &epoch_file::name(manifest.epochs), None)?;
-    }
-    Ok(None)
+) -> Result<(), StoreError> {
+    let before = checkpoint::read(from, manifest.checkpoint, manifest.commit)?;
+    committed.end_ingest(before.position(), before.complete());
+    cold_epochs::read(from, manifest.epochs, &mut committed.position)
 }
 
 /// Copies the journal up to its first damage, which is returned.

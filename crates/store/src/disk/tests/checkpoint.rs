@@ -59,7 +59,7 @@ proptest! {
         write(&files, &committed);
         let again = read(&files).expect("intact");
         prop_assert_eq!(again.distinct_tenants(), committed.distinct_tenants());
-        prop_assert_eq!(again.position().live(), committed.position().live());
+        prop_assert_eq!(again.position(), committed.position());
         prop_assert_eq!(again.items(), committed.items());
         prop_assert_eq!(again.complete(), committed.complete());
         prop_assert!(checkpoint::read(&files, 5, COMMIT + 1).is_err());

@@ -30,7 +30,6 @@ fn items(files: &SimFiles) -> Result<u64, StoreError> {
     let commits = reader
         .committed()
         .position()
-        .live()
         .get(Epoch(4))
         .map(|part| part.sequences.last());
     assert_eq!(

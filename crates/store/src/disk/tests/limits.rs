@@ -6,11 +6,8 @@ use crate::disk::engine::background::flush::RUNS_MAX;
 use crate::disk::engine::background::tiers::MERGED_MAX;
 use crate::disk::files::record::PAYLOAD_BYTES_MAX;
 use crate::disk::sorter::RECORD_BYTES;
-use crate::disk::{
-    DiskOptions, FILES_MAX, LIVE_EPOCHS_MAX_DEFAULT, RUN_KEY_BYTES_MAX, SEGMENT_BYTES_MAX_DEFAULT,
-};
+use crate::disk::{DiskOptions, FILES_MAX, RUN_KEY_BYTES_MAX, SEGMENT_BYTES_MAX_DEFAULT};
 use crate::state::distinct::EXACT_MAX;
-use crate::state::epoch_file::COLD_EPOCH_BYTES;
 use headcount_model::ITEM_HASH_BYTES;
 
 /// The numbers of the table of limits in a text.
@@ -27,8 +24,6 @@ fn the_documented_limits_are_those_of_the_code() {
         8 * ITEM_HASH_BYTES as u64,
         RUN_KEY_BYTES_MAX,
         EXACT_MAX as u64,
-        COLD_EPOCH_BYTES,
-        LIVE_EPOCHS_MAX_DEFAULT as u64,
         SEGMENT_BYTES_MAX_DEFAULT >> 20,
         PAYLOAD_BYTES_MAX as u64 >> 20,
         RUNS_MAX as u64,

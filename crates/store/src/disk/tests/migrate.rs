@@ -20,7 +20,7 @@ fn former() -> SimFiles {
     fixture("124013a")
 }
 
-fn fixture(release: &str) -> SimFiles {
+pub(super) fn fixture(release: &str) -> SimFiles {
     let files = SimFiles::new();
     for entry in fs::read_dir(format!("{FIXTURES}/{release}/folder")).expect("a fixture") {
         let path = entry.expect("a file").path();
@@ -92,27 +92,40 @@ fn a_store_without_its_journal_is_not_converted() {
     assert!(refused.to_string().contains("journal-"), "{refused}");
 }
 
+fn epochs(store: &DiskStore) -> usize {
+    store.reader().committed().position().len()
+}
+
 #[test]
-fn a_store_with_names_in_runs_and_cold_epochs_knows_its_items() {
-    let mut store = open(&fixture("440f09e")).expect("opened");
-    let position = store.reader().committed().position().clone();
-    assert!(position.cold().is_some());
-    assert_eq!(position.whole().expect("read").len(), 11);
+fn a_store_with_cold_epochs_moves_them_into_its_next_checkpoint() {
+    let files = fixture("440f09e");
+    let has_cold_epochs =
+        || (files.list().expect("listed").iter()).any(|it| it.starts_with("epochs-"));
+    let mut store = open(&files).expect("opened");
+    assert_eq!((epochs(&store), has_cold_epochs()), (11, true));
     for item in 0..=ITEMS {
         count(&mut store, item).expect("counted");
     }
     let report = recount(&store.reader()).expect("recounted");
     assert_eq!((report.items, report.differences), (ITEMS + 1, vec![]));
+    store.checkpoint().expect("begun");
+    store.reader().step();
+    drop(store);
+    let store = open(&files).expect("opened");
+    assert_eq!((epochs(&store), has_cold_epochs()), (11, false));
 }
 
 #[test]
-fn a_conversion_moves_epochs_out_of_memory() {
-    let none_live = DiskOptions {
-        live_epochs_max: 0,
-        ..options()
-    };
-    let store = open_with(&former(), none_live).expect("converted");
-    let position = store.reader().committed().position().clone();
-    assert!(position.cold().is_some());
-    assert_eq!(position.whole().expect("read").len(), 2);
+fn no_fault_loses_a_cold_epoch() {
+    for at in 1..80 {
+        let files = fixture("440f09e");
+        files.inject(Some((Fault::Crash, at)));
+        if let Ok(mut store) = open(&files) {
+            drop(count(&mut store, ITEMS).and_then(|()| store.checkpoint()));
+            store.reader().step();
+        }
+        files.crash(&mut Random(at));
+        files.inject(None);
+        assert_eq!(epochs(&open(&files).expect("opened")), 11, "fault {at}");
+    }
 }

@@ -5,7 +5,6 @@
 //! crashes.
 
 mod checkpoint;
-mod cold_epochs;
 mod crash;
 mod events;
 mod examine;

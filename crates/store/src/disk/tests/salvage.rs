@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use super::examine::with_a_wrong_filter;
+use super::migrate::fixture;
 use crate::disk::files::journal::{HEAD_BYTES, Journal};
 use crate::disk::files::manifest::Manifest;
 use crate::disk::repair::examine::examine_files;
@@ -76,10 +77,7 @@ fn an_intact_store_loses_nothing() {
     let before = open(&files).expect("opened");
     let before = before.reader();
     let after = store.reader();
-    assert_eq!(
-        after.committed().position().whole().expect("read"),
-        before.committed().position().whole().expect("read")
-    );
+    assert_eq!(after.committed().position(), before.committed().position());
 }
 
 #[test]
@@ -109,7 +107,7 @@ fn assert_only_the_position_is_lost(files: &SimFiles) {
     assert_eq!((salvaged.items_lost, salvaged.damaged.len()), (0, 0));
     assert!(salvaged.position_lost.is_some());
     let committed = store.reader().committed().clone();
-    assert!(committed.complete() && committed.position().live().holes() == 0);
+    assert!(committed.complete() && committed.position().holes() == 0);
     assert_eq!(recounted(&store.reader()), ITEMS);
 }
 
@@ -140,19 +138,14 @@ fn commits_that_are_missing_between_segments_are_damage() {
 }
 
 #[test]
-fn cold_epochs_stay_cold() {
-    let files = sampled();
-    let position = |store: &DiskStore| store.reader().committed().position().clone();
-    let salvaged = position(&salvage(&files).1);
-    let before = position(&open(&files).expect("opened"));
-    assert!(before.cold().is_some());
-    assert_eq!(salvaged.cold(), before.cold());
-    assert_eq!(salvaged.whole().ok(), before.whole().ok());
+fn cold_epochs_are_kept() {
+    let salvaged = salvage(&fixture("440f09e")).1;
+    assert_eq!(salvaged.reader().committed().position().len(), 11);
 }
 
 #[test]
 fn damaged_cold_epochs_cost_no_item() {
-    let files = sampled();
+    let files = fixture("440f09e");
     damage(&files, "epochs-", 100);
     assert!(open(&files).is_err());
     assert_only_the_position_is_lost(&files);

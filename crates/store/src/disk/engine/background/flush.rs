@@ -180,11 +180,11 @@ fn write(
         "a flush must write the frozen memtable"
     );
     let run = write_run(shared, flush, of_run)?.map(Arc::new);
-    let (bytes, spill) = shared.write_checkpoint(&flush.image, of_checkpoint)?;
+    let bytes = flush.image.write(&*shared.files, of_checkpoint)?;
     let _manifest = shared.change_manifest(|next| {
         next.commit = flush.image.commit;
         let horizon = flush.image.committed.horizon();
-        next.set_checkpoint(of_checkpoint, horizon, spill.is_some());
+        next.set_checkpoint(of_checkpoint, horizon);
         next.first_segment = flush.next_segment;
         next.runs.extend(run.as_deref().map(RunEntry::from));
     })?;
@@ -192,9 +192,6 @@ fn write(
         next.frozen = None;
         next.runs.extend(run);
     });
-    if let Some(spill) = &spill {
-        shared.committed.write().note_spill(spill);
-    }
     shared.checkpoint_bytes.store(bytes, Ordering::Relaxed);
     Ok(())
 }

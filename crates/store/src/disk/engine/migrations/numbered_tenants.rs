@@ -173,15 +173,15 @@ fn convert(
             "the runs and the checkpoint have different numbers of keys",
         ));
     }
-    committed.end_ingest(&store.position, store.complete)?;
+    committed.end_ingest(&store.position, store.complete);
     let checkpoint = shared.take_number()?;
-    let (_, spill) = shared.write_checkpoint(&Image::of(&committed, store.commit), checkpoint)?;
+    Image::of(&committed, store.commit).write(&*shared.files, checkpoint)?;
     let segment = shared.manifest.lock().first_segment;
     let ahead_bytes = shared.options.journal_ahead_bytes;
     Journal::create(files, segment, store.commit + 1, ahead_bytes, None)?;
     let runs = (run.keys > 0).then(|| RunEntry::from(&run));
     let written = shared.change_manifest(|next| {
-        next.set_checkpoint(checkpoint, committed.horizon(), spill.is_some());
+        next.set_checkpoint(checkpoint, committed.horizon());
         next.runs.extend(runs);
     });
     written.map(drop)

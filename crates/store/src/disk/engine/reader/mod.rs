@@ -33,7 +33,7 @@ use crate::state::tenants::TenantsCopy;
 use crate::usage::{MayContinue, Scan, UsageOf};
 use crate::{
     AllCounts, CommittedState, Key, PendingRead, Snapshot, StoreError, StoreReader, StoreStats,
-    StoredPosition, TenantCount, TenantNumber,
+    TenantCount, TenantNumber,
 };
 use headcount_model::{
     AskedItems, FoundItems, GroupName, Growth, Horizon, ItemHash, Measure, MeterAnswer,
@@ -235,14 +235,6 @@ impl StoreReader for DiskReader {
         self.read(true, move |_| shared.answer(begun, version, &may_continue))
     }
 
-    fn read_position<T: Send + 'static>(
-        &self,
-        position: StoredPosition,
-        read: impl FnOnce(&StoredPosition) -> Result<T, StoreError> + Send + 'static,
-    ) -> PendingRead<T> {
-        self.read(position.file.is_some(), move |_| read(&position))
-    }
-
     fn snapshot(&self) -> Result<Snapshot, StoreError> {
         let (committed, version, view, counts, records) = {
             let committed = self.shared.committed.read();
@@ -311,7 +303,6 @@ impl StoreReader for DiskReader {
             of_journal,
             &self.shared.frozen_journal_bytes,
             &self.shared.checkpoint_bytes,
-            &self.shared.epochs_bytes,
             &self.shared.spare_bytes,
             &self.shared.ingest_bytes,
             &self.shared.disk_space.reserve_bytes,

@@ -10,7 +10,6 @@
 
 mod count_cache;
 pub(crate) mod disk_space;
-mod epoch_spill;
 pub(crate) mod last_reserve;
 pub(crate) mod metrics;
 pub(crate) mod purge_state;
@@ -38,7 +37,7 @@ use crate::disk::totals::cache::TotalsCache;
 use crate::fs::dir_lock::DirLock;
 use crate::fs::vfs::{Files, TEMPORARY};
 use crate::state::checkpoint;
-use crate::state::epoch_file;
+use crate::state::cold_epochs;
 use crate::state::growth_sample::GrowthSample;
 use crate::{CommittedState, StoreError};
 use headcount_replication::KeptGeneration;
@@ -143,8 +142,6 @@ pub(crate) struct Shared {
     pub(crate) journal_bytes: AtomicU64,
     pub(crate) frozen_journal_bytes: AtomicU64,
     pub(crate) checkpoint_bytes: AtomicU64,
-    /// Size in bytes of the file of cold epochs.
-    pub(crate) epochs_bytes: AtomicU64,
     /// Size in bytes of the spare segment; 0 if there is none.
     pub(crate) spare_bytes: AtomicU64,
     /// Size in bytes of the runs of an open ingest.
@@ -174,13 +171,15 @@ impl Shared {
             0 => 0,
             number => files.open_file(&checkpoint::name(number))?.len()?,
         };
-        let epochs = recovered.committed.position.file.as_ref();
+        let cold_epochs_bytes = match manifest.epochs {
+            0 => 0,
+            number => files.open_file(&cold_epochs::name(number))?.len()?,
+        };
         let lacks_lines = manifest.may_lack_lines() && recovered.committed.reading_ids() > 0;
         let has_unloaded = !filters::unloaded(&recovered.version.runs).is_empty();
         Ok(Self {
             totals: TotalsCache::new(options.totals_bytes_max()),
             conflicts: AtomicU64::new(0),
-            epochs_bytes: AtomicU64::new(epochs.map_or(0, |file| file.disk_bytes())),
             hold,
             is_read_only: false,
             options,
@@ -214,7 +213,7 @@ impl Shared {
             stopping: AtomicBool::new(false),
             journal_bytes: AtomicU64::new(0),
             frozen_journal_bytes: AtomicU64::new(0),
-            checkpoint_bytes: AtomicU64::new(checkpoint_bytes),
+            checkpoint_bytes: AtomicU64::new(checkpoint_bytes + cold_epochs_bytes),
             spare_bytes: AtomicU64::new(0),
             ingest_bytes: AtomicU64::new(0),
             disk_space: DiskSpace::default(),
@@ -266,8 +265,7 @@ impl Shared {
 
     /// Replaces the checkpoint and adds a run. `write` writes both, under the given numbers of run
     /// and checkpoint, and changes the manifest last. Before that the files are not part of the
-    /// store: if there is no space they are removed. So is a file of epochs, which has the number
-    /// of its first checkpoint.
+    /// store: if there is no space they are removed.
     pub(crate) fn replace_checkpoint(
         &self,
         write: impl FnOnce(u64, u64) -> Result<(), StoreError>,
@@ -277,16 +275,10 @@ impl Shared {
         let of_checkpoint = self.take_number()?;
         self.or_discard(&run::name(of_run), || {
             let name = checkpoint::name(of_checkpoint);
-            let write = || self.or_discard(&name, || write(of_run, of_checkpoint));
-            self.or_discard(&epoch_file::name(of_checkpoint), write)
+            self.or_discard(&name, || write(of_run, of_checkpoint))
         })?;
-        let epochs = self.committed.read().position.file.clone();
-        if let Some(epochs) = epochs.filter(|file| file.number != old.epochs) {
-            self.epochs_bytes
-                .store(epochs.disk_bytes(), Ordering::Relaxed);
-            if old.epochs != 0 {
-                self.files.remove_file(&epoch_file::name(old.epochs))?;
-            }
+        if old.epochs != 0 {
+            self.files.remove_file(&cold_epochs::name(old.epochs))?;
         }
         match old.checkpoint {
             0 => Ok(()),

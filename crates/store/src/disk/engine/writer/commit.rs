@@ -72,9 +72,6 @@ impl DiskStore {
             memtable.derive(self.staged_keys.as_slice(), &older);
             (self.shared.totals).commit(self.staged_readings.changes(), erased);
             self.staged_readings.apply_to(&mut memtable.meters);
-            for (key, part) in self.continued.drain(..) {
-                committed.position.revive(key, part);
-            }
             committed.apply(&self.staged, &memtable.tenants);
             self.assert_position_reached(&committed);
             hidden += memtable.tenants.hidden(erased);
@@ -91,11 +88,11 @@ impl DiskStore {
     /// An epoch that went back would let its batches be applied twice.
     fn assert_position_reached(&self, committed: &CommittedState) {
         for (epoch, staged) in self.staged_position.iter() {
-            let live = committed.position().live().get(epoch);
+            let part = committed.position().get(epoch);
             // Only the ends are compared: `includes` is quadratic in the number of holes.
-            let is_reached = live.is_some_and(|live| {
-                live.sequences.prefix() >= staged.sequences.prefix()
-                    && live.sequences.last() >= staged.sequences.last()
+            let is_reached = part.is_some_and(|part| {
+                part.sequences.prefix() >= staged.sequences.prefix()
+                    && part.sequences.last() >= staged.sequences.last()
             });
             assert!(is_reached, "the position must not go back in epoch {epoch}");
         }
@@ -163,7 +160,6 @@ impl DiskStore {
             keys > 0 && keys + self.staged_keys.len() > options.memtable_keys_max()
                 || memtable.names_bytes() > options.tenants_bytes_max()
                 || memtable.meters.bytes() > options.meters_bytes_max()
-                || self.epochs_added > options.live_epochs_max && !self.journal.is_empty()
         };
         if is_full || self.journal.position() >= options.segment_bytes_max {
             self.freeze()?;
@@ -203,7 +199,6 @@ impl DiskStore {
         self.staged.clear();
         self.staged_readings = StagedReadings::default();
         self.staged_position = Position::default();
-        self.continued.clear();
         self.staged_keys.clear(STAGED_KEYS_KEPT);
         self.only_erases = None;
     }
@@ -243,7 +238,6 @@ impl DiskStore {
         let next = next.inspect_err(|_| of_spare.store(spare.unwrap_or(0), Ordering::Release))?;
         let old = std::mem::replace(&mut self.journal, next);
         let image = Image::of(&self.shared.committed.read(), self.commit);
-        self.epochs_added = self.staged_position.len();
         let memtable = Arc::clone(&self.shared.version().memtable);
         let spare = self.shared.spare_memtable.lock().take();
         let empty = spare.unwrap_or_else(|| memtable.read().successor(&self.shared.options));

@@ -182,7 +182,7 @@ impl DiskStore {
                 committed.totals = kinds::visible(&runs, committed.erased())?;
             }
             committed.has_provisional &= committed.reading_ids() > 0;
-            committed.end_ingest(position, complete)?;
+            committed.end_ingest(position, complete);
             self.install_ingested(run, changed, of_checkpoint, committed)
         })?;
         // Runs may be due for compaction now.
@@ -271,14 +271,10 @@ impl DiskStore {
         run: Option<Arc<Run>>,
         changed: &Changed,
         number: u64,
-        mut committed: CommittedState,
+        committed: CommittedState,
     ) -> Result<(), StoreError> {
         let shared = &self.shared;
-        let (bytes, spill) =
-            shared.write_checkpoint(&Image::of(&committed, self.commit), number)?;
-        if let Some(spill) = &spill {
-            committed.note_spill(spill);
-        }
+        let bytes = Image::of(&committed, self.commit).write(&*shared.files, number)?;
         let settled = {
             let manifest = shared.manifest.lock();
             (manifest.commit, manifest.first_segment)
@@ -288,7 +284,7 @@ impl DiskStore {
             return Err(StoreError::Poisoned);
         }
         let manifest = shared.change_manifest(|next| {
-            next.set_checkpoint(number, committed.horizon(), spill.is_some());
+            next.set_checkpoint(number, committed.horizon());
             if let Some(run) = run.as_deref() {
                 next.runs.push(run.into());
                 next.allow(run.first_kind());

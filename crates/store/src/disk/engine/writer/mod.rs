@@ -11,6 +11,7 @@ mod purge_request;
 mod readings;
 mod staging;
 
+use std::borrow::Cow;
 use std::sync::{Arc, atomic::Ordering};
 use std::thread::{self, JoinHandle};
 
@@ -27,7 +28,6 @@ use crate::disk::meters::staged::StagedReadings;
 use crate::disk::run::lookup::Lookups;
 use crate::disk::{DiskOptions, DiskReader};
 use crate::fs::vfs::Files;
-use crate::state::epoch_file::LoadedFrame;
 use crate::{Key, Store, StoreError, TenantNumber, WriteBatch};
 use headcount_model::{
     ErasedTenants, GroupKind, GroupName, ItemHash, Miss, NewBits, TenantItems, TenantName,
@@ -67,10 +67,6 @@ pub struct DiskStore {
     pub(crate) erased_before: Option<Arc<ErasedTenants>>,
     /// The epochs of the staged batches, with all their applied sequences.
     pub(crate) staged_position: Position,
-    /// The committed state of the staged epochs that have one. Any may be cold at the next commit.
-    pub(crate) continued: Vec<(Epoch, EpochPosition)>,
-    /// The number of epochs that became live since the last freeze, or before the opening.
-    pub(crate) epochs_added: usize,
     /// The open ingest, if there is one.
     pub(crate) ingest: Option<IngestKeys>,
     /// The keys of the last insert that were absent.
@@ -131,7 +127,6 @@ impl DiskStore {
                 return Err(error);
             }
         }
-        let epochs_added = shared.committed.read().position().live().len();
         let allowed = shared.manifest.lock().allowed();
         Ok(Self {
             allowed,
@@ -147,8 +142,6 @@ impl DiskStore {
             only_erases: None,
             erased_before: None,
             staged_position: Position::default(),
-            continued: Vec::new(),
-            epochs_added,
             ingest: None,
             fresh: Vec::new(),
             numbers: Vec::new(),
@@ -218,21 +211,10 @@ impl DiskStore {
         done
     }
 
-    /// What the last commit has of an epoch, and whether that is live. An error poisons the store.
-    fn committed_part(&self, key: Epoch) -> (Option<EpochPosition>, bool) {
-        let file = {
-            let committed = self.shared.committed.read();
-            match committed.position().live().get(key) {
-                Some(part) => return (Some(part.into_owned()), true),
-                None => committed.position.file.clone(),
-            }
-        };
-        let read = file.map_or(Ok(None), |file| file.get(key, &mut LoadedFrame::default()));
-        (
-            read.map_err(|error| self.shared.fail(error))
-                .unwrap_or_default(),
-            false,
-        )
+    /// What the last commit has of an epoch.
+    fn committed_part(&self, epoch: Epoch) -> Option<EpochPosition> {
+        let committed = self.shared.committed.read();
+        committed.position().get(epoch).map(Cow::into_owned)
     }
 
     pub(crate) fn join(&mut self, stop: Stop) {
@@ -289,23 +271,17 @@ impl Store for DiskStore {
     fn judge(&self, id: BatchId, checksum: u32) -> Verdict {
         match self.staged_position.get(id.epoch) {
             Some(_) => self.staged_position.judge(id, checksum),
-            None => {
-                let (part, _) = self.committed_part(id.epoch);
-                part.map_or(Verdict::New, |part| part.judge(id.sequence, checksum))
-            }
+            None => self.shared.committed.read().position().judge(id, checksum),
         }
     }
 
     fn record(&mut self, id: BatchId, checksum: u32) {
         self.erased_before = None;
         let epoch = id.epoch;
-        if self.staged_position.get(epoch).is_none() {
-            let (part, is_live) = self.committed_part(epoch);
-            self.epochs_added += usize::from(!is_live);
-            if let Some(part) = part {
-                self.staged_position.set(epoch, part.clone());
-                self.continued.push((epoch, part));
-            }
+        if self.staged_position.get(epoch).is_none()
+            && let Some(part) = self.committed_part(epoch)
+        {
+            self.staged_position.set(epoch, part);
         }
         self.staged_position.record(id, checksum);
         self.staged.record(id, checksum);

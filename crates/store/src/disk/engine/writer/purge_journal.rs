@@ -103,7 +103,7 @@ impl DiskStore {
         let shared = &self.shared;
         let segment = self.journal.segment + 1;
         let run = unflushed.write_run(Arc::clone(&shared.files), of_run, &shared.filters)?;
-        let (bytes, spill) = shared.write_checkpoint(&unflushed.image, of_checkpoint)?;
+        let bytes = unflushed.image.write(&*shared.files, of_checkpoint)?;
         let ahead_bytes = shared.options.journal_ahead_bytes;
         let files = &*shared.files;
         let base = self.commit + 1;
@@ -112,7 +112,7 @@ impl DiskStore {
         let changed = shared.change_manifest(|next| {
             next.commit = self.commit;
             let horizon = unflushed.image.committed.horizon();
-            next.set_checkpoint(of_checkpoint, horizon, spill.is_some());
+            next.set_checkpoint(of_checkpoint, horizon);
             next.first_segment = segment;
             next.runs.extend(run.as_ref().map(RunEntry::from));
         });
@@ -122,9 +122,10 @@ impl DiskStore {
             files.sync_names()?;
         }
         let _manifest = changed?;
-        (self.journal, self.epochs_added) = (next, 0);
+        self.journal = next;
         let empty = shared.version().memtable.read().successor(&shared.options);
-        let mut committed = shared.committed.write();
+        // Readers must see the new version and the cleared cache together.
+        let _committed = shared.committed.write();
         shared.change_version(|next| {
             (next.memtable, next.frozen) = (Arc::new(RwLock::new(empty)), None);
             next.runs.extend(run.map(Arc::new));
@@ -132,9 +133,6 @@ impl DiskStore {
         });
         let generation = shared.version().generation;
         shared.count_cache.lock().forget(generation);
-        if let Some(spill) = &spill {
-            committed.note_spill(spill);
-        }
         shared.checkpoint_bytes.store(bytes, Ordering::Relaxed);
         Ok(())
     }

@@ -34,7 +34,7 @@ impl World {
         {
             let reader = store.reader();
             let committed = reader.committed();
-            let part = committed.position().live().get(Epoch(1));
+            let part = committed.position().get(Epoch(1));
             let commits = part.map_or(0, |part| part.sequences.prefix());
             assert_eq!(commits, self.committed.commits);
             let items: usize = self.committed.items.values().map(BTreeSet::len).sum();

@@ -24,7 +24,6 @@ const OPTIONS: DiskOptions = DiskOptions {
     opening_filter_bytes_max: 64,
     journal_ahead_bytes: 1024,
     space_check_interval: Duration::from_millis(1),
-    live_epochs_max: 2,
 };
 /// The directory of the store: a nested directory. A process that does not find one of the two
 /// makes it.
@@ -106,7 +105,7 @@ impl World {
         );
         let prefix = |epoch| {
             let committed = reader.committed();
-            let part = committed.position().live().get(epoch);
+            let part = committed.position().get(epoch);
             part.map_or(0, |part| part.sequences.prefix())
         };
         let commits = prefix(Epoch(1));

@@ -1,4 +1,4 @@
-//! Tests of reads from counters with more epochs than a query may carry, all of them cold.
+//! Tests of reads from counters with more epochs than a query may carry.
 //!
 //! Invariant: see [the tests of reads](super::reads).
 
@@ -6,16 +6,15 @@ use super::*;
 
 const EPOCHS: u64 = 100;
 
-fn with_cold_epochs() -> World {
+fn with_many_epochs() -> World {
     let world = World::new(3);
     for counter in &world.counters {
         apply_all(counter, EPOCHS);
-        counter.0.lock().cools = true;
     }
     world
 }
 
-/// Applies a batch of each epoch, and restarts the counter, which makes them cold.
+/// Applies a batch of each epoch, and restarts the counter.
 fn apply_all(counter: &Scripted, epochs: u64) {
     for epoch in 0..epochs {
         counter.apply(&batch(Epoch((100 + epoch).into()), 1));
@@ -34,8 +33,8 @@ fn only(world: &World, answering: usize) {
 }
 
 #[tokio::test]
-async fn equal_cold_epochs_are_listed_once() {
-    let world = with_cold_epochs();
+async fn no_query_carries_the_floor() {
+    let world = with_many_epochs();
     world.start().await;
     for at in 0..3 {
         world.counters[at].restart();
@@ -43,13 +42,11 @@ async fn equal_cold_epochs_are_listed_once() {
         assert_eq!(world.count(Consistency::Session).await, Ok((EPOCHS, true)));
         assert_eq!(world.counters[at].0.lock().carried, (1, 0));
     }
-    let pages = world.counters.iter().map(|counter| counter.0.lock().pages);
-    assert_eq!(pages.sum::<u64>(), 5);
 }
 
 #[tokio::test]
-async fn the_startup_read_requires_a_cold_batch_that_one_counter_has() {
-    let world = with_cold_epochs();
+async fn the_startup_read_requires_an_old_batch_that_one_counter_has() {
+    let world = with_many_epochs();
     let late = batch(Epoch(150), 2);
     world.counters[2].apply(&late);
     world.counters[2].restart();
@@ -64,9 +61,9 @@ async fn the_startup_read_requires_a_cold_batch_that_one_counter_has() {
 }
 
 #[tokio::test]
-async fn a_cold_batch_that_was_shown_is_not_taken_back() {
+async fn an_old_batch_that_was_shown_is_not_taken_back() {
     for consistency in [Consistency::Session, Consistency::Strong] {
-        let world = with_cold_epochs();
+        let world = with_many_epochs();
         world.start().await;
         world.counters[2].apply(&batch(Epoch(150), 2));
         world.counters[2].restart();
@@ -81,7 +78,7 @@ async fn a_cold_batch_that_was_shown_is_not_taken_back() {
 
 #[tokio::test]
 async fn a_counter_that_gets_only_what_a_query_carries_is_not_exact() {
-    let world = with_cold_epochs();
+    let world = with_many_epochs();
     world.start().await;
     only(&world, 0);
     let counter = &world.counters[0];
@@ -96,32 +93,21 @@ async fn a_counter_that_gets_only_what_a_query_carries_is_not_exact() {
 }
 
 #[tokio::test]
-async fn a_counter_that_lacks_a_cold_epoch_is_compared_once_and_delays_no_strong_read() {
-    let world = with_cold_epochs();
+async fn a_counter_that_lacks_an_epoch_is_compared_once() {
+    let world = with_many_epochs();
     world.start().await;
     world.poll_counters(Duration::from_secs(5)).await;
     let counter = &world.counters[2];
     counter.lose_disk();
     apply_all(counter, EPOCHS - 1);
     counter.0.lock().complete = true;
-    counter.0.lock().pages = 0;
-    let deadline = Instant::now() + Duration::from_secs(5);
-    assert!(
-        world
-            .coordinator
-            .inner
-            .reader
-            .everything_acknowledged(deadline)
-            .await
-            .is_ok()
-    );
-    assert_eq!(counter.0.lock().pages, 0);
+    counter.0.lock().whole_answers = 0;
     only(&world, 2);
     for _ in 0..3 {
         assert_eq!(
             world.count(Consistency::Session).await,
             Ok((EPOCHS - 1, false))
         );
-        assert_eq!(counter.0.lock().pages, 5);
+        assert_eq!(counter.0.lock().whole_answers, 1);
     }
 }
