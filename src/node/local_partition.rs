@@ -65,7 +65,7 @@ pub(super) fn start_all(
             check_items(store, partition, partitioning)?;
         }
     }
-    let origins = settle_local(&dirs, &mut stores)?;
+    let origins = settle_local(&dirs, &stores)?;
     let epoch = new_epoch()?;
     let parts = partitioning.all().zip(stores);
     let parts = parts.map(|(partition, store)| {

@@ -161,12 +161,7 @@ async fn a_backup_that_would_raise_the_horizon_needs_adopt() {
     cluster.destroy_disk("c1");
     restore(&cluster, after.path(), "c1", "c1,c2");
     cluster.counter("c1").process.restart();
-    // The horizon is the only harm: stubs are neither a fork nor corrections.
-    is_refused(
-        &mut cluster,
-        "c1",
-        &["would raise the cluster's horizon", "horizon). Nothing"],
-    );
+    is_refused(&mut cluster, "c1", &["horizon then apply for good"]);
     // A strong read would need both replicas.
     let live = send(&mut cluster, "/expire?consistency=eventual", None, 200).await;
     assert_eq!(live["expired_before"], earlier);

@@ -7,7 +7,7 @@ use std::path::Path;
 use headcount_model::ItemHash;
 use headcount_replication::Position;
 use headcount_store::data_dir::{DataDir, ExpectedOwner, LOCAL_COUNTER};
-use headcount_store::disk::{DiskOptions, DiskStore};
+use headcount_store::disk::{DiskOptions, DiskStore, discard};
 use headcount_store::{Store, StoreError};
 use proptest::prelude::*;
 
@@ -374,5 +374,26 @@ proptest! {
             matches!(refused, Err(StoreError::Damaged { .. } | StoreError::Version { .. }));
         prop_assert!(is_refused, "{refused:?}");
         prop_assert_eq!(fs::read(&path).expect("read"), bytes);
+    }
+}
+
+#[test]
+fn a_discarded_store_opens_empty_once_wherever_the_removal_stopped() {
+    for removed in ["", "MANIFEST", "journal-"] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let add = |id: &str| {
+            let mut store = open_disk(dir.path()).expect("opened");
+            let inserted = store.insert(&tenant("a"), &[ItemHash::of_id(id)]);
+            inserted.and_then(|_| store.commit()).expect("committed");
+            count(&store.reader(), "a")
+        };
+        assert_eq!([add("1"), add("2")], [1, 2]);
+        discard(dir.path()).expect("discarded");
+        for file in fs::read_dir(dir.path()).expect("listed").flatten() {
+            if !removed.is_empty() && file.file_name().to_string_lossy().starts_with(removed) {
+                fs::remove_file(file.path()).expect("removed");
+            }
+        }
+        assert_eq!([add("3"), add("4")], [1, 2], "without {removed:?}");
     }
 }

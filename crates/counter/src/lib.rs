@@ -22,7 +22,6 @@ pub use replication::anti_entropy::{
 pub use replication::backup::{BackupChunks, Backups, CopyFiles, Lacking, PassBarriers};
 pub use replication::barriers::{Barriers, NoBarrier};
 pub use replication::handover::{Handover, NotHandedOver};
-pub use replication::merge_harm::{Harm, MergeHarm};
 pub use task::apply::{Applied, apply};
 pub use task::control::{ControlError, CounterControl};
 pub use task::executor::host;

@@ -12,7 +12,7 @@ use crate::DirError;
 use crate::consistency::{is_identified, place_of};
 use crate::partition_dirs::{named_dirs, whole_of};
 use crate::system::new_epoch;
-use headcount_replication::{Mark, Origin, Restored, Service, ServiceId, history_mark};
+use headcount_replication::{Origin, Restored, Service, ServiceId};
 use headcount_runtime::clock::now_ms;
 use headcount_store::data_dir::{DataDir, Identity, LOCAL_COUNTER};
 use headcount_store::disk::{DiskReader, DiskStore};
@@ -62,7 +62,7 @@ pub(crate) fn service_of(stores: &[(Identity, Option<Origin>)]) -> Service {
 }
 
 /// Assigns the open stores of `serve` to one service, and clears their restored state.
-pub fn settle_local(dirs: &[PathBuf], stores: &mut [DiskStore]) -> Result<Vec<Origin>, DirError> {
+pub fn settle_local(dirs: &[PathBuf], stores: &[DiskStore]) -> Result<Vec<Origin>, DirError> {
     let found: Vec<_> = dirs
         .iter()
         .map(|dir| of_dir(dir))
@@ -73,27 +73,12 @@ pub fn settle_local(dirs: &[PathBuf], stores: &mut [DiskStore]) -> Result<Vec<Or
         let origin = origin_at(dir, service.clone(), None);
         match before {
             Some(before) if before == origin => {}
-            Some(before) if before.restored.is_some() => {
-                mark_restore(store)?;
-                store.reader().keep_origin(&origin)?;
-            }
+            Some(before) if before.restored.is_some() => store.reader().keep_origin(&origin)?,
             _ => keep(&store.reader(), &origin),
         }
         origins.push(origin);
     }
     Ok(origins)
-}
-
-/// Records that a store's history branches from the backup here. The mark distinguishes a staging
-/// copy from a later backup of the original ([`headcount_replication::Lineage`]).
-fn mark_restore(store: &mut DiskStore) -> Result<(), DirError> {
-    let mark = history_mark(new_epoch()?, Mark::Held);
-    store.record(mark.id(), mark.checksum());
-    match store.commit() {
-        // The service must start on a full disk too.
-        Err(error) if error.is_full() => Ok(()),
-        committed => Ok(committed.map(drop)?),
-    }
 }
 
 /// The origin of a counter's open store, which gets the node's id if it has none.

@@ -21,7 +21,6 @@ pub use placement::counter_history::*;
 pub use placement::counter_name::*;
 pub use placement::division::*;
 pub use placement::*;
-pub use position::lineage::*;
 pub use position::requirement::*;
 pub use position::sequences::*;
 pub use position::*;

@@ -132,8 +132,7 @@ pub struct Restored {
 /// The epoch that stands for any restored history of a partition; see [`history_mark`].
 pub const RESTORED_EPOCH: Epoch = Epoch(u128::from_be_bytes(*b"restored history"));
 
-/// The message that a counter reports while it waits for restored history. Nodes and commands of
-/// 0.10 decide by these words.
+/// The message that a counter reports while it waits for restored history.
 pub const NOT_RESTORED: &str = "not restored: it has nothing of the backup yet. Run headcount \
     restore for a counter of its partition, one counter at a time. If that is the only replica, \
     what was posted meanwhile is lost with its directory: post it again";

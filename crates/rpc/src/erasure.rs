@@ -27,7 +27,8 @@ pub struct TakenBack {
 }
 
 impl TakenBack {
-    pub(crate) fn is_nothing(&self) -> bool {
+    /// Whether the counter has neither voids nor erasures.
+    pub fn is_nothing(&self) -> bool {
         *self == Self::default()
     }
 }

@@ -13,7 +13,7 @@ use crate::node::NodeError;
 use crate::node::cluster::announcement;
 use crate::node::running_counter::{RunningCounter, copy_files, run_counter};
 use crate::node::system::{barrier_epochs, new_life};
-use headcount_cluster::partitions::{Arrivals, Arriving, OwnReplica, ReplicaState};
+use headcount_cluster::partitions::{ArrivingStore, OwnReplica, ReplicaState, RestoreGate};
 use headcount_cluster::{Connect, CounterNode, CounterSettings, Unadmitted};
 use headcount_counter::{CounterControl, CounterError, Handover};
 use headcount_data_dir::origins::{is_restored, is_unclaimed, keep_changes, settle_replica};
@@ -57,12 +57,12 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Starts a replica's counter. `arrivals` decides whether to admit a restored store.
+    /// Starts a replica's counter. `gate` decides whether to admit a restored store.
     pub(crate) fn start(
         config: &CounterArgs,
         own: &OwnReplica<'_>,
         store: DiskStore,
-        arrivals: &Arc<Arrivals>,
+        gate: &Arc<RestoreGate>,
         surroundings: &Surroundings,
     ) -> Result<Self, NodeError> {
         let reader = store.reader();
@@ -75,16 +75,23 @@ impl Replica {
         };
         let (learned, origin) = watch::channel(settle_replica(&own.dir, &reader)?);
         let keeping = keep_changes(reader.clone(), origin.clone());
+        // A store that was admitted has a generation.
+        let restored = origin.borrow().restored;
+        let arriving = restored.filter(|_| reader.generation().is_none());
+        let judged = arriving.filter(|_| !adopts(config, own));
+        let history_check = judged.map(|restored| {
+            gate.add(ArrivingStore {
+                name: own.name.clone(),
+                part: own.part.number(),
+                taken_at_ms: restored.taken_at_ms,
+                committed: reader.committed().clone(),
+            })
+        });
         let amqp = AmqpOptions {
             origin: Some(learned),
-            history_check: Some(arrivals.check()),
+            history_check,
             ..own.amqp(&surroundings.amqp)
         };
-        // A store that was admitted has a generation.
-        let arriving = origin
-            .borrow()
-            .restored
-            .filter(|_| reader.generation().is_none());
         let node = CounterNode::start(CounterSettings {
             amqp,
             name: own.name.clone(),
@@ -99,13 +106,6 @@ impl Replica {
             is_part: own.part.is_one_of_several(),
             source: Arc::new(node.backups(copy_files(reader.clone()))),
         };
-        if let Some(restored) = arriving.filter(|_| !adopts(config, own)) {
-            arrivals.add(Arriving {
-                part: own.part.number(),
-                taken_at_ms: restored.taken_at_ms,
-                counter: Arc::new(node.counter.clone()),
-            });
-        }
         Ok(Self {
             counter: match arriving {
                 Some(_) => Arc::new(Unadmitted::new(node.counter.clone(), reader.clone())),

@@ -18,14 +18,16 @@ use crate::node::NodeError;
 use crate::node::backup::plan_of;
 use crate::node::reload::scheme_watch::Changes;
 use headcount_cluster::partitions::{
-    Arrivals, ClusterPart, FormerReplica, OwnReplica, Parts, ReplicaState, Retirements, partitions,
+    ClusterPart, FormerReplica, OwnReplica, Parts, ReplicaState, RestoreGate, Retirements,
+    partitions,
 };
 use headcount_counter::CounterError;
 use headcount_data_dir::partition_dirs::is_used;
 use headcount_data_dir::replica_dirs::own_replicas;
 use headcount_data_dir::{consistency, origins, stored_scheme};
 use headcount_http::{BackupStores, ServedCounters};
-use headcount_store::disk::DiskStore;
+use headcount_replication::CounterName;
+use headcount_store::disk::{DiskStore, discard};
 
 /// Pause after a new replica did not start.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
@@ -37,7 +39,7 @@ pub(crate) struct Replicas<'c> {
     /// The partitions under the current settings.
     parts: watch::Sender<Parts>,
     present: Vec<Replica>,
-    arrivals: Arc<Arrivals>,
+    gate: Arc<RestoreGate>,
     former: Retirements<Replica>,
     /// The number of stores when the memory budget was last divided.
     sharing: usize,
@@ -61,7 +63,7 @@ impl<'c> Replicas<'c> {
         let connect = Arc::clone(&surroundings.connect);
         Self {
             config,
-            arrivals: Arrivals::new(amqp, parts.subscribe(), connect),
+            gate: RestoreGate::new(amqp, parts.subscribe(), connect),
             surroundings,
             parts,
             present: Vec::new(),
@@ -136,8 +138,7 @@ impl<'c> Replicas<'c> {
     }
 
     fn run(&mut self, own: &OwnReplica<'_>, store: DiskStore) -> Result<(), NodeError> {
-        let mut replica =
-            Replica::start(self.config, own, store, &self.arrivals, &self.surroundings)?;
+        let mut replica = Replica::start(self.config, own, store, &self.gate, &self.surroundings)?;
         self.conflicts.extend(replica.conflicts.take());
         self.keep(replica, own);
         Ok(())
@@ -198,6 +199,11 @@ impl<'c> Replicas<'c> {
                     }
                     Err(error) => return error,
                 },
+                name = self.gate.next_redundant() => {
+                    if let Err(error) = self.discard(&name).await {
+                        return error;
+                    }
+                }
                 division = changes.next() => {
                     let prefix = &self.config.cluster.broker.prefix;
                     self.parts.send_replace(partitions(&division.whole(), prefix));
@@ -206,11 +212,29 @@ impl<'c> Replicas<'c> {
             }
             // One replica's failure to start must not stop the others.
             retry_at = self.adjust().err().map(|error| {
-                tracing::error!(%error, "a partition that moves here was not started; retrying");
+                tracing::error!(%error, "a replica was not started; retrying");
                 Instant::now() + RETRY_PAUSE
             });
             self.serve();
         }
+    }
+
+    /// Stops a restored replica and empties its store. [`Self::adjust`] starts it again, and it
+    /// copies a peer. Merging the store instead could bring back what a reopening has removed.
+    async fn discard(&mut self, name: &CounterName) -> Result<(), NodeError> {
+        let is_named = |replica: &Replica| replica.counter.name() == name.as_str();
+        let Some(at) = self.present.iter().position(is_named) else {
+            return Ok(());
+        };
+        tracing::info!(
+            counter = %name,
+            "a complete peer has all batches of the backup: the restored store is discarded, and \
+             the peer is copied"
+        );
+        let replica = self.present.remove(at);
+        let dir = replica.dir.clone();
+        replica.stop_alone().await?;
+        Ok(discard(&dir)?)
     }
 
     /// Starts newly assigned replicas, and retires the replicas whose partitions move away.

@@ -169,7 +169,7 @@ impl SimCluster {
             .restored(name)
             .filter(|_| reader.generation().is_none())
         {
-            amqp = self.arrive(&counter_name, number, restored, amqp);
+            amqp = self.arrive(&counter_name, &reader, restored, amqp);
         }
         let node = CounterNode::start(CounterSettings {
             amqp,

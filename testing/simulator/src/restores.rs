@@ -1,16 +1,18 @@
 //! A counter is restored from a backup of its own cluster, which has voided and erased since.
 //!
-//! Invariant: the backup is admitted without `--adopt`, and resurrects no deleted data.
+//! Invariant: without `--adopt`, the backup resurrects no deleted data.
 
 use std::sync::Arc;
+
+use futures_util::FutureExt;
 
 use crate::cluster::SimCluster;
 use crate::hardship::BROKEN_MS;
 use crate::losses::{has_batches_of, may_lose_disk};
 use crate::machine::{DISK, Death};
 use crate::missed_move::until;
-use headcount_cluster::partitions::{Arrivals, Arriving};
-use headcount_log_amqp::{AmqpOptions, Announcement};
+use headcount_cluster::partitions::{ArrivingStore, RestoreGate};
+use headcount_log_amqp::{AmqpOptions, HistoryCheck, HistoryVerdict};
 use headcount_model::{Partition, Partitioning};
 use headcount_replication::{CounterName, Epoch, Origin, Restored, Service};
 use headcount_store::disk::DiskReader;
@@ -39,7 +41,7 @@ pub(crate) async fn restore_backup(cluster: &Arc<SimCluster>, name: &str) {
     cluster.replace_disk(name, disk, Some(restored));
     world.pause(BROKEN_MS).await;
     cluster.start_counter(name);
-    // Reads now require the restored history, so wait until the other counters have it too.
+    // Reads require a history that has joined, so wait until the other counters have it too.
     let has_spread = |other: &String| has_batches_of(cluster, other, name, None);
     until(|| cluster.is_whole(name) && cluster.names().iter().all(has_spread)).await;
 }
@@ -60,28 +62,41 @@ fn restored_from(source: &DiskReader) -> Result<SimDisk, StoreError> {
 }
 
 impl SimCluster {
-    /// Sets up the admission check for incarnation `life` of a restored counter, as a real node
-    /// does.
+    /// Sets up the admission check of a restored counter, as a real node does. A store that does not
+    /// join is replaced by an empty one: by the node, or after a refusal by the operator.
     pub(crate) fn arrive(
-        &self,
+        self: &Arc<Self>,
         name: &CounterName,
-        life: u64,
+        store: &DiskReader,
         restored: Restored,
         mut amqp: AmqpOptions,
     ) -> AmqpOptions {
         let connect = self.connect(name.as_str());
-        let own = Announcement {
-            life,
-            ..Announcement::default()
-        };
-        let counter = connect(name.clone(), &own).expect("every counter can be reached");
-        let arrivals = Arrivals::new(amqp.clone(), self.settings.subscribe(), connect);
-        arrivals.add(Arriving {
+        let gate = RestoreGate::new(amqp.clone(), self.settings.subscribe(), connect);
+        let HistoryCheck(check) = gate.add(ArrivingStore {
+            name: name.clone(),
             part: 0,
             taken_at_ms: restored.taken_at_ms,
-            counter,
+            committed: store.committed().clone(),
         });
-        amqp.history_check = Some(arrivals.check());
+        let cluster = Arc::clone(self);
+        let name = name.to_string();
+        let check_and_replace = move || {
+            let cluster = Arc::clone(&cluster);
+            let name = name.clone();
+            let replace = move |verdict| match verdict {
+                HistoryVerdict::Redundant | HistoryVerdict::Refused { .. } => {
+                    tokio::spawn(async move {
+                        cluster.kill_counter(&name, Death::Disk);
+                        cluster.start_counter(&name);
+                    });
+                    HistoryVerdict::Redundant
+                }
+                other => other,
+            };
+            check().map(replace).boxed()
+        };
+        amqp.history_check = Some(HistoryCheck(Arc::new(check_and_replace)));
         amqp.origin = Some(watch::Sender::new(Origin {
             service: Service::default(),
             partition: Partition(0),

@@ -1,7 +1,6 @@
 //! A counter is restored from a backup that has more than its cluster, or less.
 //!
-//! Invariant: without `--adopt`, a history that has forked changes no bill, whatever it holds. One
-//! that the cluster contains, or that contains the cluster, joins.
+//! Invariant: without `--adopt`, no backup changes the bill of a cluster, whatever it holds.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -9,7 +8,7 @@ use std::path::Path;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::harmful_history::{backup, is_refused, restore, succeeds, text};
+use super::harmful_history::{TWO_HISTORIES, backup, is_refused, restore, succeeds, text};
 use crate::cluster::{Cluster, Setup};
 use crate::kinds::{self, Change, bill};
 use crate::node::{Node, client_builder, items, run};
@@ -17,7 +16,6 @@ use crate::small_disk::SmallDisk;
 use crate::wait;
 
 const COUNTERS: &str = "c1,c2";
-const FORKED: &str = "has forked from this cluster's";
 
 fn pair() -> Setup {
     Setup::new().counters(&["c1", "c2"]).partitions(2, 2)
@@ -54,7 +52,7 @@ async fn a_staging_copy_with_a_change_of_any_kind_needs_adopt() {
     for change in kinds::changes() {
         eprintln!("staging has {}", change.name);
         restart_c1_from(&mut cluster, staged(own.path(), &change).await.path());
-        is_refused(&mut cluster, "c1", &[FORKED]);
+        is_refused(&mut cluster, "c1", &[TWO_HISTORIES]);
     }
     restart_c1_from(&mut cluster, own.path());
     assert_eq!(bill(&http, &url).await, before);
@@ -116,9 +114,8 @@ async fn the_own_backup_joins_beside_a_peer_that_is_behind_and_undoes_no_change(
     assert_eq!(json!(bill(&http, &url).await), expected);
 }
 
-/// Neither has a post that the other lacks, so only the restore of the copy tells them apart.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_from_mondays_backup_takes_tuesdays_but_not_that_of_a_staging_copy() {
+async fn a_cluster_from_mondays_backup_needs_adopt_for_tuesdays() {
     let node = Node::start(&["--partitions", "2"]);
     let change = &kinds::changes()[0];
     let mut cluster = Cluster::prepare(pair());
@@ -133,8 +130,9 @@ async fn a_cluster_from_mondays_backup_takes_tuesdays_but_not_that_of_a_staging_
     cluster.start_coordinators();
     cluster.replicas_hold(100).await;
 
-    restart_c1_from(&mut cluster, staged(monday.path(), change).await.path());
-    is_refused(&mut cluster, "c1", &[FORKED]);
+    restart_c1_from(&mut cluster, tuesday.path());
+    is_refused(&mut cluster, "c1", &[TWO_HISTORIES]);
+    cluster.counter("c1").process.command.arg("--adopt");
     restart_c1_from(&mut cluster, tuesday.path());
     cluster.replicas_hold(101).await;
 }

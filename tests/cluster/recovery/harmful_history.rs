@@ -14,6 +14,7 @@ use crate::node::{ApiResponse, Node, items, run};
 use crate::{lock_owner, wait};
 
 const STRONG: &str = "consistency=strong";
+pub(crate) const TWO_HISTORIES: &str = "has data from another source";
 
 pub(crate) fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
@@ -59,12 +60,22 @@ pub(crate) fn is_refused(cluster: &mut Cluster, name: &str, parts: &[&str]) {
     }
 }
 
+/// Waits until a counter has discarded its restored stores.
+pub(crate) async fn discards(cluster: &mut Cluster, name: &str) {
+    wait::until("a discarded store", async || {
+        let log = cluster.counter(name).process.log();
+        log.contains("the restored store is discarded").ok_or(log)
+    })
+    .await;
+    cluster.wait_until_complete().await;
+}
+
 fn pair() -> Setup {
     Setup::new().counters(&["c1", "c2"]).partitions(2, 2)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_from_before_a_reopening_is_refused() {
+async fn a_backup_from_before_a_reopening_brings_nothing_back() {
     let mut node = Node::start(&["--partitions", "2"]);
     node.post(&items("wrong", 5_000, 500)).await;
     let without_marks = backup(node.url(), &[]);
@@ -81,27 +92,21 @@ async fn a_backup_from_before_a_reopening_is_refused() {
     restore(&cluster, without_marks.path(), "c2", "c1,c2");
     cluster.start_counters();
     cluster.start_coordinators();
-    let revived = r#"bring back from before a reopening 500 items of "wrong""#;
-    is_refused(&mut cluster, "c2", &[revived]);
-    cluster.wait_for_state("c1", "complete").await;
-
+    discards(&mut cluster, "c2").await;
+    cluster.replicas_hold(200).await;
     cluster.destroy_disk("c2");
     restore(&cluster, with_mark.path(), "c2", "c1,c2");
+    cluster.counter("c2").process.forget_log();
     cluster.counter("c2").process.restart();
-    is_refused(
-        &mut cluster,
-        "c2",
-        &[r#"erase for good 100 items of "back""#],
-    );
-    cluster.destroy_disk("c2");
-    cluster.counter("c2").process.restart();
+    discards(&mut cluster, "c2").await;
+    cluster.replicas_hold(200).await;
     for tenant in ["wrong", "back"] {
         cluster.shows(0, tenant, 100, STRONG).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_deletions_of_another_service_are_judged_against_all_partitions() {
+async fn the_deletions_of_another_service_need_adopt() {
     // Each has one item, so some are only in the partition that the restored counter lacks.
     let small = ["a", "b", "c", "d", "e", "f", "g", "h"];
     let setup = Setup::new().counters(&["c1", "c2", "c3", "c4"]);
@@ -141,9 +146,7 @@ async fn the_deletions_of_another_service_are_judged_against_all_partitions() {
     elsewhere
         .iter()
         .for_each(|name| cluster.counter(name).process.restart());
-    let erased = Vec::from_iter(small.map(|tenant| format!("1 item of {tenant:?}"))).join(", ");
-    let erased = format!("erase for good {erased}; void ");
-    is_refused(&mut cluster, "c1", &[&erased, r#" items of "asd". "#]);
+    is_refused(&mut cluster, "c1", &[TWO_HISTORIES]);
     assert_eq!(cluster.exact_count(0, "asd", "").await, 100);
     for tenant in small {
         assert_eq!(cluster.exact_count(0, tenant, "").await, 1);
@@ -162,7 +165,7 @@ async fn the_deletions_of_another_service_are_judged_against_all_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_of_the_cluster_joins_it_and_undoes_nothing() {
+async fn a_backup_of_the_cluster_undoes_nothing() {
     let mut cluster = Cluster::start(pair()).await;
     let url = cluster.coordinator(0).process.url();
     let secret = cluster.secret();
@@ -178,6 +181,7 @@ async fn a_backup_of_the_cluster_joins_it_and_undoes_nothing() {
     cluster.destroy_disk("c1");
     restore(&cluster, backup.path(), "c1", "c1,c2");
     cluster.counter("c1").process.restart();
+    discards(&mut cluster, "c1").await;
     cluster.shows(0, "asd", 60, STRONG).await;
     cluster.replicas_hold(60).await;
 }

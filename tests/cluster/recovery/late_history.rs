@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use super::harmful_history::{TWO_HISTORIES, is_refused};
 use crate::cluster::{Cluster, Setup};
 use crate::node::{Node, items, run};
 use crate::tcp_proxy::TcpProxy;
@@ -68,6 +69,14 @@ fn waits_for_the_others(cluster: &mut Cluster, name: &str) {
     });
 }
 
+/// The cluster has taken posts without the backup, so the restored counter needs `--adopt`.
+fn merges_on_request(cluster: &mut Cluster, name: &str) {
+    is_refused(cluster, name, &[TWO_HISTORIES]);
+    let process = &mut cluster.counter(name).process;
+    process.command.arg("--adopt");
+    process.restart();
+}
+
 fn door<'c>(cluster: &'c mut Cluster, name: &str) -> &'c TcpProxy {
     cluster.counter(name).door.as_ref().expect("a proxy")
 }
@@ -85,6 +94,7 @@ async fn empty_counters_wait_for_a_named_one_that_may_hold_the_history() {
 
     restore(&cluster, backup.path(), "c1", &[]);
     cluster.start_counter("c1", &[]);
+    merges_on_request(&mut cluster, "c1");
     cluster.shows(0, "asd", 450, STRONG).await;
 }
 
@@ -123,6 +133,7 @@ async fn partitions_that_began_empty_are_restored_one_counter_after_the_other() 
     cluster.destroy_disk("c1");
     restore_share(&cluster, backup.path(), "c1", "2");
     cluster.counter("c1").process.restart();
+    merges_on_request(&mut cluster, "c1");
     // The first counter has only some of the partitions.
     is_not_restored(&mut cluster, "c2").await;
     wait::until("the replicas of c1", async || {
@@ -155,6 +166,7 @@ async fn a_late_counter_brings_all_partitions_and_one_of_another_service_is_refu
     waits_for_the_others(&mut cluster, "c2");
     restore_share(&cluster, backup.path(), "c1", "3");
     cluster.start_counter("c1", &[]);
+    merges_on_request(&mut cluster, "c1");
     cluster.shows(0, "asd", 450, STRONG).await;
 
     restore_share(&cluster, other.path(), "c3", "3");

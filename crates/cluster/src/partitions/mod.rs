@@ -11,9 +11,8 @@ mod partition_move;
 mod renaming;
 mod retirement;
 mod scheme_watch;
-mod witness;
 
-pub use arrival::{Arrivals, Arriving};
+pub use arrival::{ArrivingStore, RestoreGate};
 pub use layout::{
     ClusterPart, OwnReplica, Parts, ReplicaState, ended_dir, options_of_each, partitions, place,
     replica_names,

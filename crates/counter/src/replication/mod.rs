@@ -6,6 +6,4 @@ pub(crate) mod anti_entropy;
 pub(crate) mod backup;
 pub(crate) mod barriers;
 pub(crate) mod handover;
-pub(crate) mod merge_harm;
 pub(crate) mod peer;
-mod snapshot_keys;

@@ -1,25 +1,30 @@
 //! How a restored counter learns whether its history may join the cluster.
 //!
 //! Invariant: this crate only calls the check. The application implements it, because the check
-//! must read stores and reach other partitions.
+//! must ask peers and reach other partitions.
 
 use std::fmt;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
-/// The effect that merging a node's restored stores into the cluster would have.
+/// What becomes of a restored store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HistoryVerdict {
-    /// The merge would only add items.
-    Harmless,
-    /// The merge would do the harm that the text describes.
-    Harmful(String),
-    /// The effect cannot be determined yet; the text gives the reason.
+    /// The store joins, because the cluster has no other history.
+    Joins,
+    /// A complete peer has all its batches. The application replaces the store by an empty one.
+    Redundant,
+    /// The store would merge two histories.
+    Refused {
+        /// A counter that has data of the other history.
+        with_data: String,
+    },
+    /// There is no verdict yet; the text gives the reason.
     Unknown(String),
 }
 
-/// Callback that checks whether a node's restored stores are safe to merge.
+/// Callback that judges a restored store.
 #[derive(Clone)]
 pub struct HistoryCheck(pub Arc<dyn Fn() -> BoxFuture<'static, HistoryVerdict> + Send + Sync>);
 

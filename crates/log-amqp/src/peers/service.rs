@@ -49,7 +49,7 @@ pub(crate) fn has_heard_cluster(own: &CounterName, nodes: &Nodes) -> bool {
     })
 }
 
-/// Whether an admitted counter of any partition is complete. Earlier releases make no claims.
+/// Whether an admitted counter of any partition is complete.
 pub(crate) fn has_complete(nodes: &Nodes) -> bool {
     claims(nodes).any(|claim| claim.complete && !claim.arriving)
         || present(nodes).any(|node| node.complete && node.services.is_empty())

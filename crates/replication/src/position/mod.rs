@@ -3,7 +3,7 @@
 //! Invariant: a position only grows. It determines coverage, never counts: the seen-set makes
 //! counts exact, so a wrong position could delay or repeat work but not change a count.
 
-pub(crate) mod lineage;
+pub(crate) mod history;
 pub(crate) mod requirement;
 pub(crate) mod sequences;
 pub(crate) mod settled_epochs;

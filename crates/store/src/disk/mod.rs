@@ -38,6 +38,7 @@
 //! | `journal-spare.tmp` | a flushed segment that becomes the next segment | `journal` |
 //! | `room-reserve.tmp` | reserved space for a flush on a full disk | `disk_space` |
 //! | `room-last.tmp` | reserved space for erasures, purges and backups | `last_reserve` |
+//! | `DISCARDED` | nothing; the next opening makes a new store | `discard` |
 //! | `MANIFEST` | runs, checkpoint, epochs, and the first segment after them | `manifest` |
 //!
 //! Every file is little-endian, has a version at its start, and is covered by checksums: CRC-32
@@ -235,6 +236,7 @@ pub use backup::{
 pub use engine::reader::DiskReader;
 pub use engine::recovery::{check_space_to_convert, is_converted_at_start};
 pub use engine::writer::DiskStore;
+pub use files::discard::discard;
 pub use repair::examine::{Examination, examine};
 pub use repair::ledger_check::is_ledger_right;
 pub use repair::lost_readings::lost_readings;

@@ -142,7 +142,7 @@ impl ConsumerSession {
         if let Some(why) = refusal(own, &relation, may_join, instead) {
             return Err(refused(broker, format!("counter {}: {why}", self.name)).await);
         }
-        // Evaluate this before `refuse_harm`, which takes so long that the claims in `nodes`
+        // Evaluate this before `await_verdict`, which takes so long that the claims in `nodes`
         // expire.
         let lacks_history = match relation {
             Relation::Precedes => true,
@@ -152,7 +152,7 @@ impl ConsumerSession {
             _ => !is_forced && !has_complete(&nodes),
         };
         if !is_forced {
-            self.refuse_harm(broker, instead).await?;
+            self.await_verdict(broker, instead).await?;
         }
         if lacks_history {
             require_everywhere(broker).await?;
@@ -170,24 +170,27 @@ impl ConsumerSession {
         Ok(true)
     }
 
-    /// Refuses history that has forked, would change which items or readings count, or would undo a
-    /// tenant's reopening.
-    async fn refuse_harm(&self, broker: &mut Broker, instead: &str) -> Result<(), End> {
+    /// Returns once the history may join. Refuses to merge it with another history.
+    async fn await_verdict(&self, broker: &mut Broker, instead: &str) -> Result<(), End> {
         let Some(HistoryCheck(check)) = &self.options.history_check else {
             return Ok(());
         };
         match check().await {
-            HistoryVerdict::Harmless => Ok(()),
+            HistoryVerdict::Joins => Ok(()),
+            // The node stops this counter, and starts it again with an empty store.
+            HistoryVerdict::Redundant => std::future::pending().await,
             HistoryVerdict::Unknown(why) => Err(BrokerError::undone(format!(
-                "this restored counter waits for its cluster, to check what the backup would \
-                 change: {why}. Start the other nodes, or this one with --adopt to skip the \
-                 check, which cannot be undone"
+                "this restored counter waits for its cluster, to compare their histories: {why}. \
+                 Start the other nodes, or this one with --adopt to skip the check, which cannot \
+                 be undone"
             ))
             .into()),
-            HistoryVerdict::Harmful(what) => {
+            HistoryVerdict::Refused { with_data } => {
                 let why = format!(
-                    "counter {}: its backup would {what}. Nothing was merged. {instead}. If these \
-                     changes are right, start with --adopt: they can't be undone",
+                    "counter {}: no complete peer has all batches of its backup, and {with_data} \
+                     has data from another source. Nothing was merged. {instead}. To merge the two \
+                     histories, start with --adopt: the backup's items, voids, corrections, \
+                     erasures and horizon then apply for good",
                     self.name
                 );
                 Err(refused(broker, why).await)
@@ -201,7 +204,7 @@ fn instead_of_backup(has_complete_peer: bool) -> &'static str {
     if has_complete_peer {
         "If each of its partitions has a complete peer, an empty data directory is enough"
     } else {
-        "This partition has no complete peer: start one, or restore the cluster's latest backup"
+        "This partition has no complete peer: if one is only stopped, start it first"
     }
 }
 

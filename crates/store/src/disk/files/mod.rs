@@ -2,6 +2,7 @@
 //!
 //! Invariant: the manifest alone decides which files belong to the store.
 
+pub(crate) mod discard;
 pub(crate) mod file_kind;
 pub(crate) mod generation;
 pub(crate) mod journal;

@@ -20,6 +20,7 @@ use super::ingest_keys::IngestKeys;
 use super::recovery::recover;
 use super::shared::{Background, Shared, Stop};
 use crate::data_dir::DataDir;
+use crate::disk::files::discard;
 use crate::disk::files::generation;
 use crate::disk::files::journal::Journal;
 use crate::disk::ledger::dated::DatedTenants;
@@ -87,8 +88,14 @@ impl DiskStore {
     /// Any [`StoreError`]. Damage that no crash can explain is never repaired.
     pub fn open(dir: DataDir, options: DiskOptions) -> Result<Self, StoreError> {
         let files = dir.files();
-        dir.identity().check_store(&*files)?;
-        let mut store = Self::open_files(files, Some(dir), options)?;
+        let is_discarded = discard::remove_store(&*files)?;
+        if !is_discarded {
+            dir.identity().check_store(&*files)?;
+        }
+        let mut store = Self::open_files(Arc::clone(&files), Some(dir), options)?;
+        if is_discarded {
+            discard::finish(&*files)?;
+        }
         let dir = store.dir.as_mut();
         dir.map_or(Ok(()), DataDir::note_store_made)?;
         Ok(store)
