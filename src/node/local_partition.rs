@@ -58,7 +58,7 @@ pub(super) fn start_all(
     if let Some(detail) = check_dir(&config.store.dir.data_dir)? {
         tracing::warn!(detail, "stores are restored from different backups");
     }
-    let mut stores = open_all(config, &dirs)?;
+    let stores = open_all(config, &dirs)?;
     if partitioning.only().is_none() {
         // Check first: a store without an origin is about to get the partition of its directory.
         for (partition, store) in partitioning.all().zip(&stores) {

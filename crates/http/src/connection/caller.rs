@@ -164,13 +164,6 @@ impl Caller {
         }
     }
 
-    /// Records that the receive buffer was freed.
-    pub(crate) fn release_buffer(&self) {
-        if let Some(connection) = &self.0 {
-            connection.release_buffer();
-        }
-    }
-
     /// Notes that bytes of a request have arrived.
     pub(crate) fn note_input(&self) {
         if let Some(connection) = &self.0 {

@@ -128,7 +128,7 @@ impl Connection {
     }
 
     /// Records that the receive buffer was freed.
-    pub(crate) fn release_buffer(&self) {
+    fn release_buffer(&self) {
         let bytes = self.buffer_bytes.swap(0, Ordering::Relaxed);
         if bytes > 0 {
             let all = &self.terms.buffered_bytes;

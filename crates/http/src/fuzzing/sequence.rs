@@ -189,21 +189,13 @@ mod tests {
     }
 
     #[test]
-    fn the_front_gets_the_connection_back_after_each_request_for_hyper() {
+    fn a_connection_stays_with_hyper() {
         for other in KEEPING {
             assert_eq!(
-                one_by_one(&[other, POST, other, other, POST]),
-                (2, 3),
+                one_by_one(&[POST, other, POST, other, POST]),
+                (1, 4),
                 "{other}"
             );
-        }
-    }
-
-    #[test]
-    fn a_connection_that_hyper_closes_stays_closed() {
-        for other in CLOSING {
-            let (by_front, _) = one_by_one(&[&[KEEPING[0], other].concat(), POST]);
-            assert_eq!(by_front, 0, "{other}");
         }
     }
 
@@ -214,33 +206,11 @@ mod tests {
             for at in 1..both.len() {
                 assert_eq!(
                     one_by_one(&[&both[..at], &both[at..], POST]),
-                    (1, 2),
+                    (0, 3),
                     "{at}: {other}"
                 );
             }
         }
-    }
-
-    /// Keeps the request's body unread until the response is sent.
-    async fn early_echo(request: Request) -> Body {
-        Body::from_stream(stream::once(async move {
-            drop(request);
-            Ok::<_, !>(format!("{ECHO}{}\n", "a".repeat(1_000)))
-        }))
-    }
-
-    /// Only then does hyper wait for the next head while its writes are still blocked.
-    #[tokio::test]
-    async fn a_response_that_ends_before_its_request_arrives_whole() {
-        let table = RouteTable::new(Default::default());
-        let table = table.plain(Needed::Nothing, Method::POST, OTHER_PATH, early_echo);
-        let early =
-            b"POST /other HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n[]\r\n0\r\n\r\n";
-        let input = [&early[..], &WAIT, POST.as_bytes()].concat();
-        let front = Arc::new(FrontEcho::default());
-        let parts = echoes(&input, Routes::new(table, ()), Some(Arc::clone(&front))).await;
-        assert_eq!(parts.get(1), Some(&format!("{ECHO}{}", "a".repeat(1_000))));
-        assert_eq!(front.0.load(Ordering::Relaxed), 1);
     }
 
     proptest! {

@@ -35,17 +35,14 @@ pub(super) struct Front<'c, S, H> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin, H: PlainHandler> Front<'_, S, H> {
-    /// Answers requests until hyper is needed, or `stop` resolves between two requests.
-    /// Returns `None` if it has closed the connection.
+    /// Answers requests until hyper is needed, or `stop` resolves between two requests. The first
+    /// head is due at `deadline`. Returns `None` if it has closed the connection.
     pub(super) async fn run(
         self,
-        Handover {
-            unread: mut input,
-            mut deadline,
-        }: Handover,
+        mut deadline: Instant,
         mut stop: Pin<&mut impl Future<Output = ()>>,
     ) -> io::Result<Option<Handover>> {
-        input.reserve_exact(REQUEST_BYTES_MAX.saturating_sub(input.len()));
+        let mut input = Vec::with_capacity(REQUEST_BYTES_MAX);
         let mut request = Head::default();
         let mut head = ResponseHead::default();
         // Reset only when it fires, so that a request does not touch the runtime's timers.

@@ -1,12 +1,11 @@
-//! Passes a connection between the front and hyper.
+//! Passes a connection from the front to hyper.
 //!
 //! Invariant: no byte is lost or read twice. hyper first reads the input that the front has left
-//! unanswered, and gives the connection back only when its write buffer is empty.
+//! unanswered.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -22,43 +21,14 @@ pub(super) struct Handover {
     pub deadline: Instant,
 }
 
-/// The stream of a connection while hyper serves it.
-pub(super) struct LentStream<'c, S> {
-    stream: &'c mut S,
-    unread: Bytes,
-    caller: &'c Caller,
-    /// Whether hyper's last read found no input.
-    is_starved: bool,
-    /// Set while hyper waits for input, and has flushed all output since it began to wait.
-    is_quiet: &'c AtomicBool,
+/// The stream of a connection that hyper serves.
+pub(super) struct ResumedStream<S> {
+    pub stream: S,
+    pub unread: Bytes,
+    pub caller: Caller,
 }
 
-impl<'c, S> LentStream<'c, S> {
-    pub(super) fn new(
-        stream: &'c mut S,
-        unread: Vec<u8>,
-        caller: &'c Caller,
-        is_quiet: &'c AtomicBool,
-    ) -> Self {
-        Self {
-            stream,
-            unread: unread.into(),
-            caller,
-            is_starved: false,
-            is_quiet,
-        }
-    }
-}
-
-impl<S: Unpin> LentStream<'_, S> {
-    /// Returns the stream for an operation, which ends a quiet period.
-    fn active(&mut self) -> Pin<&mut S> {
-        self.is_quiet.store(false, Ordering::Relaxed);
-        Pin::new(self.stream)
-    }
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for LentStream<'_, S> {
+impl<S: AsyncRead + Unpin> AsyncRead for ResumedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -72,19 +42,17 @@ impl<S: AsyncRead + Unpin> AsyncRead for LentStream<'_, S> {
             buffer.put_slice(&self.unread.split_to(bytes));
             return Poll::Ready(Ok(()));
         }
-        let read = self.active().poll_read(context, buffer);
-        self.is_starved = read.is_pending();
-        read
+        Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for LentStream<'_, S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for ResumedStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.active().poll_write(context, bytes)
+        Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -92,21 +60,18 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for LentStream<'_, S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.active().poll_write_vectored(context, slices)
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
         self.stream.is_write_vectored()
     }
 
-    /// hyper flushes the stream only after it has written its whole buffer.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.active().poll_flush(context))?;
-        self.is_quiet.store(self.is_starved, Ordering::Relaxed);
-        Poll::Ready(Ok(()))
+        Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.active().poll_shutdown(context)
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

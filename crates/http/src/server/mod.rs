@@ -10,7 +10,6 @@ mod handover;
 pub(crate) mod malformed;
 pub(crate) mod permits;
 pub(crate) mod serve_connection;
-pub(crate) mod timer;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};

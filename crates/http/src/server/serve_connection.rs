@@ -1,27 +1,24 @@
-//! Serves one connection: its TLS handshake, then HTTP/1.1 in the front and in hyper by turns.
+//! Serves one connection: its TLS handshake, then HTTP/1.1 in the front, and then in hyper.
 //!
 //! Invariant: the handshake and the head of each request have a timeout, and buffers a limit.
 
-use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::Poll;
 use std::time::Duration;
 
 use axum::BoxError;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::front::Front;
-use super::handover::{Handover, LentStream};
+use super::handover::{Handover, ResumedStream};
 use super::malformed::WithProblems;
-use super::timer::{ConnectionTimer, FIRST_HEAD_TIMEOUT};
 use crate::Routes;
 use crate::connection::Bytes;
 use crate::connection::caller::Caller;
@@ -30,6 +27,10 @@ use crate::routing::fast_path::PlainHandler;
 /// Maximum size of a request's head and of the buffers of a connection, in bytes. A path with its
 /// query may have 64 KiB.
 const BUFFER_BYTES_MAX: usize = 96 * 1024;
+
+/// The timeout for the head of a connection's first request. It is short because a client that
+/// connects and sends nothing keeps other clients out.
+const FIRST_HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a client may go on sending after a failed TLS handshake.
 const REFUSED_LINGER_MAX: Duration = Duration::from_secs(1);
@@ -49,28 +50,26 @@ impl<H: PlainHandler> Serving<H> {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let mut handover = Handover {
-            unread: Vec::new(),
-            deadline: Instant::now() + FIRST_HEAD_TIMEOUT.min(self.idle_timeout),
-        };
-        loop {
-            if let Some(fast_path) = self.fast_path.as_deref() {
+        let deadline = Instant::now() + FIRST_HEAD_TIMEOUT.min(self.idle_timeout);
+        let handover = match self.fast_path.as_deref() {
+            Some(fast_path) => {
                 let front = Front {
                     stream: &mut stream,
                     fast_path,
                     caller: &self.caller,
                     idle_timeout: self.idle_timeout,
                 };
-                match front.run(handover, pin!(self.draining())).await? {
-                    Some(next) => handover = next,
-                    None => return Ok(()),
-                }
+                front.run(deadline, pin!(self.draining())).await?
             }
+            None => Some(Handover {
+                unread: Vec::new(),
+                deadline,
+            }),
+        };
+        match handover {
             // Boxed, so that a connection in the front does not hold hyper's state.
-            match Box::pin(self.run_hyper(&mut stream, handover)).await? {
-                Some(next) => handover = next,
-                None => return Ok(()),
-            }
+            Some(handover) => Box::pin(self.run_hyper(stream, handover)).await,
+            None => Ok(()),
         }
     }
 
@@ -79,26 +78,24 @@ impl<H: PlainHandler> Serving<H> {
         let _ = self.drain.clone().changed().await;
     }
 
-    /// Lets hyper answer at least one request, and takes the connection back for the front as soon
-    /// as hyper is idle. Returns `None` if hyper has closed the connection.
-    async fn run_hyper<S>(
-        &self,
-        stream: &mut S,
-        handover: Handover,
-    ) -> hyper::Result<Option<Handover>>
+    /// Lets hyper serve the rest of the connection.
+    async fn run_hyper<S>(&self, stream: S, handover: Handover) -> Result<(), BoxError>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let timer = ConnectionTimer::first_until(handover.deadline);
+        let has_head = AtomicBool::new(false);
         let answer = |request| {
-            timer.note_head();
+            has_head.store(true, Ordering::Relaxed);
             self.routes.clone().answer(request, self.caller.clone())
         };
-        let is_quiet = AtomicBool::new(false);
-        let stream = LentStream::new(stream, handover.unread, &self.caller, &is_quiet);
+        let stream = ResumedStream {
+            stream,
+            unread: handover.unread.into(),
+            caller: self.caller.clone(),
+        };
         let stream = WithProblems::new(stream, self.caller.clone());
         let mut connection = http1::Builder::new()
-            .timer(timer.clone())
+            .timer(TokioTimer::new())
             .header_read_timeout(self.idle_timeout)
             .max_buf_size(BUFFER_BYTES_MAX)
             // A read may fill the buffer beyond its limit, which hyper checks only for a head that
@@ -108,25 +105,22 @@ impl<H: PlainHandler> Serving<H> {
             // `Caller` detects a client that is gone.
             .half_close(true)
             .serve_connection(TokioIo::new(stream), service_fn(answer));
-        // Needs no waker: its inputs change only while the connection is polled, just before.
-        let idle = poll_fn(|_| match timer.next_head_deadline() {
-            Some(deadline) if is_quiet.load(Ordering::Relaxed) => Poll::Ready(deadline),
-            _ => Poll::Pending,
-        });
+        // hyper's own timeout begins anew here, so it would prolong the wait for this head.
+        let first_head_is_late = async {
+            sleep_until(handover.deadline).await;
+            if has_head.load(Ordering::Relaxed) {
+                std::future::pending().await
+            }
+        };
         tokio::select! {
             // The connection comes first, so that it reads a request that was handed over.
             biased;
-            ended = &mut connection => return ended.map(|()| None),
-            deadline = idle, if self.fast_path.is_some() => {
-                // The buffer may hold the beginning of the next head.
-                let unread = connection.into_parts().read_buf.to_vec();
-                self.caller.release_buffer();
-                return Ok(Some(Handover { unread, deadline }));
-            }
+            ended = &mut connection => return Ok(ended?),
+            () = first_head_is_late => return Err("no request in time".into()),
             () = self.draining() => {}
         }
         Pin::new(&mut connection).graceful_shutdown();
-        connection.await.map(|()| None)
+        Ok(connection.await?)
     }
 
     /// Serves a connection after its TLS handshake, which must be as fast as a first request.

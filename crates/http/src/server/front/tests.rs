@@ -258,7 +258,7 @@ async fn a_handover_does_not_prolong_a_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_return_to_the_front_does_not_change_a_timeout() {
+async fn only_the_first_head_in_hyper_has_the_deadline_of_the_front() {
     let request = post("/items", "", ITEM);
     let second = Duration::from_secs(1);
     let (begin, end) = request.split_at(5);
