@@ -211,10 +211,9 @@ async fn the_front_answers_posts_spends_and_counts_and_leaves_the_rest_whole() {
             caller: &Caller::default(),
             idle_timeout: IDLE,
         };
-        let unread = Vec::new();
         let deadline = Instant::now() + IDLE;
         let handover = front
-            .run(Handover { unread, deadline }, pin!(pending()))
+            .run(deadline, pin!(pending()))
             .await;
         let unread = handover.expect("no error").expect("open").unread;
         assert_eq!(String::from_utf8_lossy(&unread), rest);
