@@ -16,9 +16,9 @@ use super::output::print::{print, print_json};
 use super::{KeyArgs, UrlArgs};
 use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
 use headcount_client::ClientError;
+use headcount_client::command::ServiceClient;
 use headcount_model::plural::{counted, counted_as};
 use headcount_model::{Decimal, NameError, PostKind, TenantName, check_item_id, check_meter_name};
-use headcount_service_client::ServiceClient;
 
 /// Maximum number of ids in a request. With the longest names it fits the default limit of a body.
 pub(super) const REQUEST_ITEMS_MAX: usize = 1_000;

@@ -18,9 +18,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::output::print::print;
 use crate::config::{ServeArgs, address, defaults};
+use headcount_client::command::{RetryLimits, ServiceClient};
 use headcount_client::{ClientError, PostKind, PublicClient};
 use headcount_net::SocketAddress;
-use headcount_service_client::{RetryLimits, ServiceClient};
 
 const HISTORY_DAYS: i64 = 120;
 /// Sign-ups start this many days before the history, so that day 0 has returning users.

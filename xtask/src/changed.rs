@@ -48,10 +48,10 @@ const RULES: [(&str, &str); 39] = [
         "storage stress cluster-all",
     ),
     ("crates/import/", "unit plain-import fuzz"),
-    ("crates/books/ crates/service-client/", "clients fuzz"),
+    ("crates/books/ crates/client/src/command/", "clients fuzz"),
     (
-        "src/ crates/expire/ crates/service-client/ crates/net/ crates/runtime/ crates/telemetry/ \
-         testing/testkit/ testing/checker/",
+        "src/ crates/expire/ crates/client/src/command/ crates/net/ crates/runtime/ \
+         crates/telemetry/ testing/testkit/ testing/checker/",
         "storage stress cluster-all",
     ),
     (

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use headcount_client::command::ServiceClient;
 use headcount_model::Aggregate;
 use headcount_model::plural::counted;
-use headcount_service_client::ServiceClient;
 use jiff::Timestamp;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;

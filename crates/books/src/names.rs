@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use headcount_client::command::ServiceClient;
 use headcount_client::{MeterNames, ReadError};
-use headcount_service_client::ServiceClient;
 use jiff::Timestamp;
 
 use crate::error::Error;

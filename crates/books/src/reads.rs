@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use headcount_client::command::{MeterList, PageSize, Pages, ServiceClient};
 use headcount_client::{
     ClientError, MeterNames, MeterParams, MeterTenants, ReadError, ReadingLookup, ReadingsPage,
     ReadingsParams, TenantsParams, UsageParams,
 };
 use headcount_model::{Aggregate, Decimal, TENANT_CHARS_MAX};
-use headcount_service_client::{MeterList, PageSize, Pages, ServiceClient};
 use jiff::Timestamp;
 
 use crate::error::Error;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::error::ClientError;
 use super::params::UsageParams;
 use super::public::PublicClient;
+use super::read_call::ReadCall;
 use super::route::Route;
 
 /// The ids whose earliest time ever is in one bucket.
@@ -55,7 +56,15 @@ impl PublicClient {
         tenant: &str,
         period: &UsageParams,
     ) -> Result<TenantCohorts, ClientError> {
-        let route = Route::cohorts(tenant)?;
-        self.scan(&route.target, &period.query()).await
+        self.read(period.cohorts_call(tenant)?).await
+    }
+}
+
+impl UsageParams {
+    pub(super) fn cohorts_call(
+        &self,
+        tenant: &str,
+    ) -> Result<ReadCall<TenantCohorts>, ClientError> {
+        Ok(ReadCall::json(Route::cohorts(tenant)?.target, self.query()).scanning())
     }
 }

@@ -8,14 +8,18 @@
 mod addresses;
 mod batching;
 mod cohorts;
+#[doc(hidden)]
+pub mod command;
 mod error;
 mod flagged;
 mod lookups;
 mod meters;
 mod node_url;
+mod paging;
 mod params;
 mod post;
 mod public;
+mod read_call;
 mod reading;
 mod reading_list;
 mod retention;

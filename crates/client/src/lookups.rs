@@ -4,18 +4,10 @@
 
 use serde::Deserialize;
 
+use crate::meters::Meters;
 use crate::public::endpoint;
-use crate::route::Route;
-use crate::usage::USAGE_TIMEOUT;
+use crate::read_call::ReadCall;
 use crate::{ClientError, MeterNames, PublicClient, ReadError, ReadingLookup};
-
-#[derive(Deserialize)]
-struct AllMeters {
-    meters: Vec<MeterNames>,
-    #[serde(default)]
-    truncated: bool,
-    exact: Option<bool>,
-}
 
 #[derive(Deserialize)]
 struct ById {
@@ -32,7 +24,8 @@ impl PublicClient {
         &self,
         prefix: &str,
     ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
-        self.names_at("meters", &[("prefix", prefix)]).await
+        let query = vec![("prefix", prefix.to_owned())];
+        self.all_names(ReadCall::json("meters", query)).await
     }
 
     /// Returns the meters of one tenant, by a strong read
@@ -44,18 +37,16 @@ impl PublicClient {
         &self,
         tenant: &str,
     ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
-        let route = Route::meters(tenant)?;
-        self.names_at(&route.target, &[]).await
+        self.all_names(Meters::call(tenant)?).await
     }
 
-    async fn names_at(
+    async fn all_names(
         &self,
-        target: &str,
-        query: &[(&str, &str)],
+        mut call: ReadCall<Meters>,
     ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
-        let get = self.http.get(endpoint(&self.base, target)?);
-        let get = get.query(&[("consistency", self.lookup_consistency)]);
-        let answer: AllMeters = self.ask(get.query(query).timeout(USAGE_TIMEOUT)).await?;
+        let consistency = self.lookup_consistency.to_owned();
+        call.request.query.insert(0, ("consistency", consistency));
+        let answer = self.read(call.scanning()).await?;
         if answer.exact == Some(false) {
             Err(ReadError::Request(ClientError::Unavailable {
                 status: 200,

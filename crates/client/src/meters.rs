@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::error::ClientError;
 use super::params::{MeterParams, Query};
-use super::public::{PublicClient, endpoint};
+use super::public::PublicClient;
+use super::read_call::ReadCall;
 use super::route::Route;
 
 /// A meter of a tenant.
@@ -102,12 +103,21 @@ pub struct MeterPage {
 #[derive(Deserialize)]
 pub(super) struct Meters {
     pub meters: Vec<MeterNames>,
+    #[serde(default)]
+    pub truncated: bool,
+    pub exact: Option<bool>,
+}
+
+impl Meters {
+    pub(super) fn call(tenant: &str) -> Result<ReadCall<Self>, ClientError> {
+        Ok(ReadCall::json(Route::meters(tenant)?.target, Query::new()))
+    }
 }
 
 /// The response with a page of all tenants, or of one. It has no `flatten`, which builds a
 /// tree of JSON values. That costs more than all else that a command does with the page.
 #[derive(Deserialize)]
-pub(super) struct PageAnswer {
+struct PageAnswer {
     meter: String,
     tz: String,
     next_cursor: Option<String>,
@@ -161,9 +171,7 @@ impl PublicClient {
     /// # Errors
     /// [`ClientError`].
     pub async fn meters(&self, tenant: &str) -> Result<Vec<MeterNames>, ClientError> {
-        let route = Route::meters(tenant)?;
-        let request = self.http.get(endpoint(&self.base, &route.target)?);
-        Ok(self.ask::<Meters>(request).await?.meters)
+        Ok(self.read(Meters::call(tenant)?).await?.meters)
     }
 
     /// Returns the page of a meter at `cursor`, or the first page. Pass the same `to` for every
@@ -177,8 +185,7 @@ impl PublicClient {
         params: &MeterParams,
         cursor: Option<&str>,
     ) -> Result<MeterPage, ClientError> {
-        let (target, query) = params.target(tenants, cursor)?;
-        params.page(tenants, cursor, self.scan(&target, &query).await?)
+        self.read(params.page_call(tenants, cursor)?).await
     }
 }
 
@@ -191,12 +198,11 @@ impl MeterParams {
         }
     }
 
-    /// The target and the parameters of the page of `tenants` at `cursor`.
-    pub(super) fn target(
+    pub(super) fn page_call(
         &self,
         tenants: &MeterTenants,
         cursor: Option<&str>,
-    ) -> Result<(String, Query), ClientError> {
+    ) -> Result<ReadCall<MeterPage>, ClientError> {
         let mut query = self.page_query(cursor)?;
         let route = match tenants {
             MeterTenants::One(tenant) => Route::meter(tenant, &self.meter)?,
@@ -206,25 +212,32 @@ impl MeterParams {
                 Route::meter_of_all(&self.meter)?
             }
         };
-        Ok((route.target, query))
+        let meter = self.meter.clone();
+        let tenants = tenants.clone();
+        let cursor = cursor.map(str::to_owned);
+        let call = ReadCall::json(route.target, query).scanning();
+        Ok(call.and_then(move |answer: PageAnswer| {
+            check_meter(&meter, &answer.meter)?;
+            MeterPage::of(&tenants, cursor.as_deref(), answer)
+        }))
     }
+}
 
-    pub(super) fn check_meter(&self, answered: &str) -> Result<(), ClientError> {
-        if answered == self.meter {
-            return Ok(());
-        }
-        let why = "it has another meter; check the proxy's paths";
-        Err(ClientError::Unexpected(why.to_owned()))
+pub(super) fn check_meter(asked: &str, answered: &str) -> Result<(), ClientError> {
+    if answered == asked {
+        return Ok(());
     }
+    let why = "it has another meter; check the proxy's paths";
+    Err(ClientError::Unexpected(why.to_owned()))
+}
 
-    pub(super) fn page(
-        &self,
+impl MeterPage {
+    fn of(
         tenants: &MeterTenants,
         cursor: Option<&str>,
         answer: PageAnswer,
-    ) -> Result<MeterPage, ClientError> {
+    ) -> Result<Self, ClientError> {
         let unexpected = |why: &str| ClientError::Unexpected(why.to_owned());
-        self.check_meter(&answer.meter)?;
         check_cursor_moves(cursor, answer.next_cursor.as_deref())?;
         let rows = match (tenants, answer.tenant, answer.tenants) {
             (MeterTenants::One(_), Some(tenant), _) => vec![Row {

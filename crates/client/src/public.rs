@@ -14,6 +14,7 @@ use super::addresses::Addresses;
 use super::error::{ClientError, no_answer, refusal};
 use super::node_url::{NodeUrl, build_client};
 use super::params::CountsParams;
+use super::read_call::ReadCall;
 
 /// Timeout of a whole request. It is longer than a coordinator's own limits, so that the
 /// coordinator responds first.
@@ -178,11 +179,18 @@ pub(super) struct Row {
 }
 
 #[derive(Deserialize)]
-struct Counts {
-    counts: Vec<Row>,
+pub(super) struct Counts {
+    pub counts: Vec<Row>,
     exact: bool,
     #[serde(default)]
     missing_partitions: Vec<u16>,
+}
+
+impl CountsParams {
+    /// The read of `some` of the tenants, which fit into one request.
+    pub(super) fn call(&self, some: &[String]) -> ReadCall<Counts> {
+        ReadCall::json("counts", self.query(some))
+    }
 }
 
 /// A coordinator and its counters, as `GET /counters` reports them.
@@ -381,8 +389,7 @@ impl PublicClient {
     ) -> Result<Vec<(TenantCount, bool)>, ClientError> {
         let mut rows = Vec::with_capacity(params.tenants.len());
         for tenants in requests(&params.tenants) {
-            let get = self.http.get(endpoint(&self.base, "counts")?);
-            let counts: Counts = self.ask(get.query(&params.query(tenants))).await?;
+            let counts = self.read(params.call(tenants)).await?;
             rows.extend(counts.counts.into_iter().map(|row| {
                 let count = TenantCount {
                     tenant: row.tenant,

@@ -9,12 +9,12 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::error::{ClientError, no_answer};
+use super::error::ClientError;
 use super::meters::check_cursor_moves;
 use super::params::ReadingsParams;
-use super::public::{PublicClient, endpoint};
+use super::public::PublicClient;
+use super::read_call::ReadCall;
 use super::route::Route;
-use super::usage::USAGE_TIMEOUT;
 
 /// A version that counts. An id whose meters came in different versions has an entry for each.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,31 +55,20 @@ pub struct ReadingsPage {
     entries: Vec<Range<usize>>,
 }
 
-/// A response, with its entries as `E`.
 #[derive(Deserialize)]
-pub(super) struct Listed<E> {
+struct Listed<'b> {
     tenant: String,
-    pub readings: Vec<E>,
-    pub next_cursor: Option<String>,
-    pub exact: bool,
+    #[serde(borrow)]
+    readings: Vec<&'b RawValue>,
+    next_cursor: Option<String>,
+    exact: bool,
     #[serde(default)]
     missing_partitions: Vec<u16>,
     #[serde(default)]
     erased: bool,
     #[serde(default)]
-    pub warnings: Vec<String>,
-    pub expired_before: Option<String>,
-}
-
-impl<E> Listed<E> {
-    /// Checks that the page belongs to `tenant` and advances past `cursor`.
-    pub(super) fn check(&self, tenant: &str, cursor: Option<&str>) -> Result<(), ClientError> {
-        if self.tenant == tenant {
-            check_cursor_moves(cursor, self.next_cursor.as_deref())
-        } else {
-            Err(unexpected("it has another tenant; check the proxy's paths"))
-        }
-    }
+    warnings: Vec<String>,
+    expired_before: Option<String>,
 }
 
 impl ReadingsPage {
@@ -103,8 +92,11 @@ impl ReadingsPage {
         if body.trim_end().contains('\n') {
             body.retain(|character| !matches!(character, '\n' | '\r'));
         }
-        let listed: Listed<&RawValue> = serde_json::from_str(&body).map_err(unexpected)?;
-        listed.check(tenant, cursor)?;
+        let listed: Listed<'_> = serde_json::from_str(&body).map_err(unexpected)?;
+        if listed.tenant != tenant {
+            return Err(unexpected("it has another tenant; check the proxy's paths"));
+        }
+        check_cursor_moves(cursor, listed.next_cursor.as_deref())?;
         let place = |entry: &&RawValue| {
             let json = entry.get();
             let start = body.as_ptr().addr();
@@ -145,12 +137,24 @@ impl PublicClient {
         params: &ReadingsParams,
         cursor: Option<&str>,
     ) -> Result<ReadingsPage, ClientError> {
+        self.read(params.call(tenant, cursor)?).await
+    }
+}
+
+impl ReadingsParams {
+    pub(super) fn call(
+        &self,
+        tenant: &str,
+        cursor: Option<&str>,
+    ) -> Result<ReadCall<ReadingsPage>, ClientError> {
         let target = Route::readings(tenant)?.target;
-        let query = params.query(cursor)?;
-        let get = self.http.get(endpoint(&self.base, &target)?).query(&query);
-        let answer = self.send(get.timeout(USAGE_TIMEOUT)).await;
-        let answer = answer.map_err(|error| no_answer(&error))?;
-        answer.check()?;
-        ReadingsPage::of_body(answer.body.into(), tenant, cursor)
+        let query = self.query(cursor)?;
+        let tenant = tenant.to_owned();
+        let cursor = cursor.map(str::to_owned);
+        let call = ReadCall::new(target, query, move |answer| {
+            answer.check()?;
+            ReadingsPage::of_body(answer.body.into(), &tenant, cursor.as_deref())
+        });
+        Ok(call.scanning())
     }
 }

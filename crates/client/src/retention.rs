@@ -6,6 +6,7 @@ use serde::Deserialize;
 
 use super::error::{ClientError, no_answer};
 use super::public::{PublicClient, endpoint};
+use super::read_call::ReadCall;
 
 pub(super) const PATH: &str = "expire";
 
@@ -31,9 +32,8 @@ impl PublicClient {
     /// # Errors
     /// [`ClientError`].
     pub async fn horizon(&self) -> Result<Horizon, ClientError> {
-        let get = self.http.get(endpoint(&self.base, PATH)?);
-        let query = [("consistency", self.lookup_consistency)];
-        self.ask(get.query(&query)).await
+        let query = vec![("consistency", self.lookup_consistency.to_owned())];
+        self.read(ReadCall::json(PATH, query)).await
     }
 
     /// Returns the service's id, which a restored copy keeps. There is none if a proxy drops the

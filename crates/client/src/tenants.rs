@@ -6,7 +6,8 @@ use serde::Deserialize;
 
 use super::error::ClientError;
 use super::params::TenantsParams;
-use super::public::{PublicClient, Row, TenantCount, endpoint};
+use super::public::{PublicClient, Row, TenantCount};
+use super::read_call::ReadCall;
 
 /// A page of tenants.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +23,7 @@ pub struct TenantsPage {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Listed {
+struct Listed {
     tenants: Vec<Row>,
     next_cursor: Option<String>,
     exact: bool,
@@ -47,10 +48,17 @@ impl PublicClient {
     /// # Errors
     /// [`ClientError`].
     pub async fn tenants_with(&self, params: &TenantsParams) -> Result<TenantsPage, ClientError> {
-        let url = endpoint(&self.base, "tenants")?;
-        let listed: Listed = self.ask(self.http.get(url).query(&params.query())).await?;
-        check_cursor(params.cursor.as_deref(), listed.next_cursor.as_deref())?;
-        Ok(listed.into())
+        self.read(params.call()).await
+    }
+}
+
+impl TenantsParams {
+    pub(super) fn call(&self) -> ReadCall<TenantsPage> {
+        let cursor = self.cursor.clone();
+        ReadCall::json("tenants", self.query()).and_then(move |listed: Listed| {
+            check_cursor(cursor.as_deref(), listed.next_cursor.as_deref())?;
+            Ok(listed.into())
+        })
     }
 }
 

@@ -3,12 +3,12 @@
 //! Invariant: a total is one request, and groups keep the order of the response.
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::error::ClientError;
-use super::meters::{MeterBucket, MeterGroup, MeterPage, MeterUsage};
-use super::params::{MeterParams, Query};
+use super::meters::{MeterBucket, MeterGroup, MeterPage, MeterUsage, check_meter};
+use super::params::MeterParams;
 use super::public::PublicClient;
+use super::read_call::ReadCall;
 use super::route::Route;
 
 /// A meter of several tenants together.
@@ -67,20 +67,28 @@ impl PublicClient {
         prefix: &str,
         params: &MeterParams,
     ) -> Result<MeterTotal, ClientError> {
-        let (target, query) = params.total_target(prefix)?;
-        params.total(&self.scan(&target, &query).await?)
+        self.read(params.total_call(prefix)?).await
     }
 }
 
+#[derive(Deserialize)]
+struct TotalAnswer {
+    #[serde(default)]
+    meter: String,
+    #[serde(flatten)]
+    total: MeterTotal,
+}
+
 impl MeterParams {
-    pub(super) fn total_target(&self, prefix: &str) -> Result<(String, Query), ClientError> {
+    pub(super) fn total_call(&self, prefix: &str) -> Result<ReadCall<MeterTotal>, ClientError> {
         let mut query = self.query()?;
         query.push(("prefix", prefix.to_owned()));
-        Ok((Route::meter_of_all(&self.meter)?.target + "/total", query))
-    }
-
-    pub(super) fn total(&self, answer: &Value) -> Result<MeterTotal, ClientError> {
-        self.check_meter(answer["meter"].as_str().unwrap_or_default())?;
-        MeterTotal::deserialize(answer).map_err(|error| ClientError::Unexpected(error.to_string()))
+        let target = Route::meter_of_all(&self.meter)?.target + "/total";
+        let meter = self.meter.clone();
+        let call = ReadCall::json(target, query).scanning();
+        Ok(call.and_then(move |answer: TotalAnswer| {
+            check_meter(&meter, &answer.meter)?;
+            Ok(answer.total)
+        }))
     }
 }

@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::error::ClientError;
 use super::params::{Query, UsageParams};
-use super::public::{PublicClient, endpoint};
+use super::public::PublicClient;
+use super::read_call::ReadCall;
 use super::route::Route;
 use super::tenants::check_cursor;
 
@@ -94,7 +94,7 @@ struct Row {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Listed {
+struct Listed {
     measure: String,
     tz: String,
     tenants: Vec<Row>,
@@ -116,8 +116,7 @@ impl PublicClient {
         tenant: &str,
         params: &UsageParams,
     ) -> Result<TenantUsage, ClientError> {
-        let route = Route::usage(tenant)?;
-        self.scan(&route.target, &params.query()).await
+        self.read(params.usage_call(tenant)?).await
     }
 
     /// Returns a page of the usage of all tenants. Give each page the same `to`: its default moves
@@ -130,20 +129,22 @@ impl PublicClient {
         params: &UsageParams,
         page: &UsagePageRequest,
     ) -> Result<UsagePage, ClientError> {
-        let query = page.added_to(params.query());
-        let listed: Listed = self.scan("usage", &query).await?;
-        check_cursor(page.cursor.as_deref(), listed.next_cursor.as_deref())?;
-        Ok(listed.into())
+        self.read(params.page_call(page)).await
+    }
+}
+
+impl UsageParams {
+    pub(super) fn usage_call(&self, tenant: &str) -> Result<ReadCall<TenantUsage>, ClientError> {
+        Ok(ReadCall::json(Route::usage(tenant)?.target, self.query()).scanning())
     }
 
-    /// Sends a read that may scan events or readings.
-    pub(super) async fn scan<T: DeserializeOwned>(
-        &self,
-        target: &str,
-        query: &Query,
-    ) -> Result<T, ClientError> {
-        let get = self.http.get(endpoint(&self.base, target)?);
-        self.ask(get.query(query).timeout(USAGE_TIMEOUT)).await
+    pub(super) fn page_call(&self, page: &UsagePageRequest) -> ReadCall<UsagePage> {
+        let cursor = page.cursor.clone();
+        let call = ReadCall::json("usage", page.added_to(self.query())).scanning();
+        call.and_then(move |listed: Listed| {
+            check_cursor(cursor.as_deref(), listed.next_cursor.as_deref())?;
+            Ok(listed.into())
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 //! Invariant: each message says whether the horizon may have risen.
 
 use headcount_client::ClientError;
-use headcount_service_client::remedy;
+use headcount_client::command::remedy;
 use thiserror::Error;
 
 /// Why the horizon has not risen, or may not have.

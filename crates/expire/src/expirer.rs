@@ -5,7 +5,7 @@
 //! may have arrived.
 
 use headcount_client::ClientError;
-use headcount_service_client::ServiceClient;
+use headcount_client::command::ServiceClient;
 use jiff::Timestamp;
 
 use crate::carry::carry;

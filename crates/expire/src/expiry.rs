@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use headcount_client::command::{MeterList, PageSize, Pages, ReadingList, ServiceClient};
 use headcount_client::{
     ClientError, ListedReading, MeterPage, MeterParams, MeterTenants, ReadingsParams, UsageParams,
 };
 use headcount_model::Decimal;
-use headcount_service_client::{MeterList, PageSize, Pages, ReadingList, ServiceClient};
 use jiff::Timestamp;
 
 use crate::error::Error;

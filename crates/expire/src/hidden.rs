@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use headcount_client::command::first_names;
 use headcount_client::{MeterParams, MeterTenants, ReadingsParams};
 use headcount_model::{CARRY_DIMENSION, Decimal, is_mark, shell_flag};
-use headcount_service_client::first_names;
 
 use crate::carry::Wallets;
 use crate::error::Error;

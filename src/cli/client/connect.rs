@@ -2,8 +2,8 @@
 //!
 //! Invariant: no request is sent here, so only an invalid URL or key is an error.
 
+use headcount_client::command::{RetryLimits, ServiceClient};
 use headcount_client::{ClientError, PublicClient};
-use headcount_service_client::{RetryLimits, ServiceClient};
 
 use super::client_args::{KeyArgs, UrlArgs};
 

@@ -3,7 +3,7 @@
 //! Invariant: without the flag, a command needs only one counter, and retries an inexact answer.
 
 use clap::Args;
-use headcount_service_client::ServiceClient;
+use headcount_client::command::ServiceClient;
 
 /// How a command reads.
 #[derive(Debug, Args)]

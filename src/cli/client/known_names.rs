@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use headcount_client::command::first_names;
 use headcount_client::{MeterNames, ReadError};
-use headcount_service_client::first_names;
 
 /// The service's list of meters and dimensions.
 pub(crate) struct KnownNames {

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
+use headcount_client::command::first_names;
 use headcount_client::{MeterNames, PublicClient, ReadError};
 use headcount_model::plural::agree;
 use headcount_model::{shell_flag, shell_word};
-use headcount_service_client::first_names;
 
 use crate::cli::UrlArgs;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use clap::{Arg, Args};
 
 use crate::cli::output::print::{print_error, print_json_error};
-use headcount_service_client::RetryLimits;
-pub(crate) use headcount_service_client::remedy;
+use headcount_client::command::RetryLimits;
+pub(crate) use headcount_client::command::remedy;
 use headcount_units::time;
 
 const RETRY_MAX: Duration = Duration::from_secs(86_400);

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal;
 
 use headcount_books::{Closing, Error, Manifest, Total};
+use headcount_client::command::first_names;
 use headcount_model::Decimal;
-use headcount_service_client::first_names;
 
 use crate::cli::client::retry::warn;
 use crate::cli::counts::listing::visible;

@@ -16,9 +16,9 @@ use crate::cli::client::meter_hint::MeterHint;
 use crate::cli::client::retry::{RetryArgs, warn};
 use crate::cli::output::print::print;
 use crate::cli::{KeyArgs, UrlArgs};
+use headcount_client::command::{PageSize, Pages, ServiceClient};
 use headcount_client::{ClientError, TenantsParams};
 use headcount_model::plural::counted;
-use headcount_service_client::{PageSize, Pages, ServiceClient};
 
 /// A counter scans all its recent tenants for each page, however small, so pages have the API's
 /// limit. The smaller size is the largest for which the service needs no permit.

@@ -54,11 +54,11 @@ use super::client::connect::connect;
 use super::output::print::{print, print_json};
 use super::void_check::CheckError;
 use crate::node::signals::StopSignals;
+use headcount_client::command::{RetryLimits, ServiceClient};
 use headcount_client::{ClientError, PublicClient};
 use headcount_import::{Options, ReadError};
 use headcount_model::PostKind;
 use headcount_model::plural::agree;
-use headcount_service_client::{RetryLimits, ServiceClient};
 
 /// Maximum number of batches read ahead of those in flight.
 const READ_AHEAD: usize = 4;

@@ -8,9 +8,9 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::stream;
+use headcount_client::command::ServiceClient;
 use headcount_import::{Reading, Shown, ShownTime};
 use headcount_model::Quarter;
-use headcount_service_client::ServiceClient;
 use parking_lot::Mutex;
 
 use super::amounts::values;

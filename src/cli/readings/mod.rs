@@ -9,9 +9,9 @@ mod pages;
 
 use std::io::IsTerminal;
 
+use headcount_client::command::ServiceClient;
 use headcount_client::{ClientError, ReadingsPage};
 use headcount_model::plural::{counted, counted_as};
-use headcount_service_client::ServiceClient;
 use indicatif::{HumanCount, ProgressBar};
 use jiff::Timestamp;
 

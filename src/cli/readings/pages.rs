@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 
+use headcount_client::command::{ReadingList, ServiceClient};
 use headcount_client::{ClientError, ReadingsPage, ReadingsParams};
-use headcount_service_client::{ReadingList, ServiceClient};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 

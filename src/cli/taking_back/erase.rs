@@ -20,12 +20,12 @@ use crate::cli::counts::listing::visible;
 use crate::cli::output::print::{print, print_error};
 use crate::cli::output::table::table;
 use crate::cli::{KeyArgs, UrlArgs};
+use headcount_client::command::{PageSize, ServiceClient};
 use headcount_client::{
     ClientError, CountsParams, ErasurePreview, PublicClient, TenantCount, TenantsParams,
 };
 use headcount_model::plural::counted;
 use headcount_model::{ERASED_TENANTS_MAX, TenantName};
-use headcount_service_client::{PageSize, ServiceClient};
 
 /// Requests in flight.
 const REQUESTS_MAX: usize = 8;

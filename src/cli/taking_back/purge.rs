@@ -13,9 +13,9 @@ use crate::cli::client::retry::{RetryArgs, remedy};
 use crate::cli::output::print::{print, print_error};
 use crate::cli::output::progress::Progress;
 use crate::cli::{KeyArgs, UrlArgs};
+use headcount_client::command::ServiceClient;
 use headcount_client::{ClientError, CounterPurge};
 use headcount_model::plural::{agree, counted};
-use headcount_service_client::ServiceClient;
 use indicatif::HumanCount;
 
 /// The first pause between requests for the progress; it doubles.

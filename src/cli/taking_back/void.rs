@@ -17,10 +17,10 @@ use crate::cli::load::{Check, LoadArgs, LoadError, post_files};
 use crate::cli::output::print::{print, print_json};
 use crate::cli::void_check::{CheckError, Effect, LookUp, Place, Rows, check, check_scope};
 use headcount_client::ClientError;
+use headcount_client::command::RetryLimits;
 use headcount_import::Shown;
 use headcount_model::plural::agree;
 use headcount_model::{NameError, PostKind, TenantName, check_item_id};
-use headcount_service_client::RetryLimits;
 
 /// Extensions by which an argument is taken for a file, even for one that does not exist.
 const EXTENSIONS: [&str; 13] = [

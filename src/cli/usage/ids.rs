@@ -2,8 +2,8 @@
 //!
 //! Invariant: all pages have one period.
 
+use headcount_client::command::List;
 use headcount_client::{ClientError, PublicClient, UsagePage, UsagePageRequest, UsageParams};
-use headcount_service_client::List;
 use jiff::Timestamp;
 
 use super::args::{UsageArgs, UsageFormat};
@@ -65,14 +65,6 @@ impl List for IdReport<'_> {
             missing_partitions: usage.missing_partitions.clone(),
             tenants: vec![usage],
         })
-    }
-
-    fn next_cursor(page: &UsagePage) -> Option<&str> {
-        page.next_cursor.as_deref()
-    }
-
-    fn is_exact(page: &UsagePage) -> bool {
-        page.exact
     }
 }
 

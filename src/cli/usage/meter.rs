@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use headcount_client::command::List;
 use headcount_client::{ClientError, MeterPage, MeterParams, MeterTenants, PublicClient};
 use headcount_model::{Decimal, Measure, is_mark};
-use headcount_service_client::List;
 use jiff::Timestamp;
 
 use super::UsageArgs;
@@ -103,14 +103,6 @@ impl List for MeterReport<'_> {
             page.next_cursor = None;
         }
         Ok(page)
-    }
-
-    fn next_cursor(page: &MeterPage) -> Option<&str> {
-        page.next_cursor.as_deref()
-    }
-
-    fn is_exact(page: &MeterPage) -> bool {
-        page.exact
     }
 }
 

@@ -4,7 +4,7 @@
 //! asked for ends in an error.
 
 use headcount_client::PublicClient;
-use headcount_service_client::{List, PageSize, ServiceClient};
+use headcount_client::command::{List, PageSize, ServiceClient};
 use indicatif::ProgressBar;
 
 use super::UsageArgs;

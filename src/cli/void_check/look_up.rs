@@ -4,9 +4,9 @@
 
 use std::io;
 
+use headcount_client::command::ServiceClient;
 use headcount_client::{ClientError, ItemToVoid};
 use headcount_model::PostKind;
-use headcount_service_client::ServiceClient;
 
 use super::claims::{Claim, Claims};
 use super::verdict::{self, Fault, Verdict};

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use headcount_client::ClientError;
+use headcount_client::command::ServiceClient;
 use headcount_model::{CARRY_DIMENSION, is_mark, shell_flag};
-use headcount_service_client::ServiceClient;
 
 use super::unbilled::users;
 use crate::error::Error;

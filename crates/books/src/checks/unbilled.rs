@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use headcount_client::command::ServiceClient;
 use headcount_model::{Aggregate, Decimal};
-use headcount_service_client::ServiceClient;
 
 use crate::bill::memos::{is_cancelled, is_usage};
 use crate::error::Error;

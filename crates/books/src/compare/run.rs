@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use headcount_client::command::ServiceClient;
 use headcount_model::{Aggregate, Digest};
-use headcount_service_client::ServiceClient;
 use tokio::runtime::Handle;
 
 use super::survey::Task;

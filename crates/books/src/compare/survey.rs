@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use headcount_client::command::ServiceClient;
 use headcount_model::Aggregate;
-use headcount_service_client::ServiceClient;
 
 use crate::bill::accounts::{Balance, Balances};
 use crate::error::Error;

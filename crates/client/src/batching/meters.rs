@@ -8,11 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use super::Client;
 use super::concern::Concern;
-use super::reads::{decode, exact, within};
+use super::failover::{exact_if, with_exactness, within};
 use super::types::ReadError;
 use crate::error::ClientError;
 use crate::meters::{MeterNames, MeterTenants, MeterUsage, Meters};
+use crate::paging::NextPage;
 use crate::params::{MeterParams, Query};
+use crate::read_call::ReadCall;
 use crate::route::Route;
 use crate::total::MeterTotal;
 
@@ -56,9 +58,8 @@ impl Client {
         tenant: &str,
         id: &str,
     ) -> Result<ReadingLookup, ReadError<ReadingLookup>> {
-        let route = Route::reading(tenant, id)?;
-        let answer = self.read(Concern::Readings(tenant), &route.target, Query::new());
-        exact(&answer.await?, decode)
+        let call = ReadCall::json(Route::reading(tenant, id)?.target, Query::new());
+        self.read(Concern::Readings(tenant), call).await
     }
 
     /// Returns the meters of a tenant, with the names of their dimensions.
@@ -69,15 +70,9 @@ impl Client {
         &self,
         tenant: &str,
     ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
-        let route = Route::meters(tenant)?;
-        let concern = Concern::Readings(tenant);
-        let answer = self.read(concern, &route.target, Query::new()).await?;
-        let Meters { meters } = decode(&answer)?;
-        if answer["exact"] == true && answer["truncated"] != true {
-            Ok(meters)
-        } else {
-            Err(ReadError::Inexact(meters))
-        }
+        let read = self.read(Concern::Readings(tenant), Meters::call(tenant)?);
+        let (answer, is_exact) = with_exactness(read.await)?;
+        exact_if(is_exact && !answer.truncated, answer.meters)
     }
 
     /// Returns the amounts of a tenant in a meter, with the groups of all pages.
@@ -138,14 +133,8 @@ impl Client {
         prefix: &str,
         params: &MeterParams,
     ) -> Result<MeterTotal, ReadError<MeterTotal>> {
-        let (target, query) = params.total_target(prefix)?;
-        let answer = self.read(Concern::ReadingsBelow(prefix), &target, query);
-        let total = params.total(&answer.await?)?;
-        if total.exact {
-            Ok(total)
-        } else {
-            Err(ReadError::Inexact(total))
-        }
+        let call = params.total_call(prefix)?;
+        self.read(Concern::ReadingsBelow(prefix), call).await
     }
 
     fn meter_pages(&self, tenants: MeterTenants, params: &MeterParams) -> MeterPages {
@@ -153,10 +142,9 @@ impl Client {
             client: self.clone(),
             tenants,
             params: params.clone(),
-            cursor: None,
+            next: NextPage::First,
             open: None,
             warnings: Vec::new(),
-            is_done: false,
         }
     }
 }
@@ -168,11 +156,10 @@ pub struct MeterPages {
     client: Client,
     tenants: MeterTenants,
     params: MeterParams,
-    cursor: Option<String>,
+    next: NextPage,
     /// The last tenant so far, whose groups may continue.
     open: Option<MeterUsage>,
     warnings: Vec<String>,
-    is_done: bool,
 }
 
 impl MeterPages {
@@ -195,32 +182,23 @@ impl MeterPages {
 
     /// Reads all pages of [`MeterTenants::One`].
     async fn only_tenant(mut self) -> Result<MeterUsage, ReadError<MeterUsage>> {
-        let only = |mut all: Vec<MeterUsage>| {
-            let usage = all.pop();
-            usage.ok_or_else(|| ClientError::Unexpected("it has no tenant".to_owned()))
-        };
-        match self.next_page().await {
-            Ok(all) => Ok(only(all.unwrap_or_default())?),
-            Err(ReadError::Inexact(all)) => Err(ReadError::Inexact(only(all)?)),
-            Err(ReadError::Delivery(error)) => Err(error.into()),
-            Err(ReadError::Request(error)) => Err(error.into()),
-            Err(ReadError::Deadline) => Err(ReadError::Deadline),
-        }
+        let read = self.next_page().await.map(Option::unwrap_or_default);
+        let (mut all, is_exact) = with_exactness(read)?;
+        let missing = || ClientError::Unexpected("it has no tenant".to_owned());
+        exact_if(is_exact, all.pop().ok_or_else(missing)?)
     }
 
     async fn read_page(&mut self) -> Result<Option<Vec<MeterUsage>>, ReadError<Vec<MeterUsage>>> {
-        while !self.is_done {
-            let cursor = self.cursor.as_deref();
-            let (target, query) = self.params.target(&self.tenants, cursor)?;
+        while !self.next.is_none() {
+            let call = self.params.page_call(&self.tenants, self.next.cursor())?;
             let concern = match &self.tenants {
                 MeterTenants::One(tenant) => Concern::Readings(tenant),
                 MeterTenants::All { prefix, .. } => Concern::ReadingsBelow(prefix),
             };
-            let answer = self.client.read(concern, &target, query).await?;
-            let page = self.params.page(&self.tenants, cursor, decode(&answer)?)?;
+            let (page, _) = with_exactness(self.client.read(concern, call).await)?;
             page.check_after(self.open.as_ref().map(|open| open.tenant.as_str()))?;
             self.params.keep_period_of(&page);
-            if self.cursor.is_none() {
+            if self.next.cursor().is_none() {
                 self.warnings.clone_from(&page.warnings);
             }
             let mut open = if page.exact {
@@ -235,9 +213,8 @@ impl MeterPages {
             if !page.exact {
                 return Err(ReadError::Inexact(whole));
             }
-            self.is_done = page.next_cursor.is_none();
-            self.cursor = page.next_cursor;
-            if !self.is_done {
+            self.next = NextPage::at(page.next_cursor.as_deref());
+            if !self.next.is_none() {
                 self.open = whole.pop();
             }
             if !whole.is_empty() {

@@ -10,6 +10,7 @@
 
 mod concern;
 mod delivery;
+mod failover;
 mod leftovers;
 mod meters;
 mod queue;

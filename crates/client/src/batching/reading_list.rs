@@ -4,11 +4,11 @@
 
 use super::Client;
 use super::concern::Concern;
-use super::reads::{decode, within};
+use super::failover::{exact_if, with_exactness, within};
 use super::types::ReadError;
+use crate::paging::NextPage;
 use crate::params::ReadingsParams;
-use crate::reading_list::{Listed, ListedReading};
-use crate::route::Route;
+use crate::reading_list::ListedReading;
 
 impl Client {
     /// Lists the readings behind a total, by time. While nothing changes, they add up to a meter's
@@ -35,8 +35,7 @@ impl Client {
             client: self.clone(),
             tenant: tenant.to_owned(),
             params: params.clone(),
-            cursor: None,
-            is_done: false,
+            next: NextPage::First,
             warnings: Vec::new(),
             expired_before: None,
         }
@@ -50,8 +49,7 @@ pub struct ReadingPages {
     client: Client,
     tenant: String,
     params: ReadingsParams,
-    cursor: Option<String>,
-    is_done: bool,
+    next: NextPage,
     warnings: Vec<String>,
     expired_before: Option<String>,
 }
@@ -82,23 +80,17 @@ impl ReadingPages {
     async fn read_page(
         &mut self,
     ) -> Result<Option<Vec<ListedReading>>, ReadError<Vec<ListedReading>>> {
-        while !self.is_done {
-            let route = Route::readings(&self.tenant)?;
-            let cursor = self.cursor.as_deref();
-            let query = self.params.query(cursor)?;
-            let concern = Concern::Readings(&self.tenant);
-            let answer = self.client.read(concern, &route.target, query).await?;
-            let page: Listed<ListedReading> = decode(&answer)?;
-            page.check(&self.tenant, cursor)?;
+        while !self.next.is_none() {
+            let call = self.params.call(&self.tenant, self.next.cursor())?;
+            let read = self.client.read(Concern::Readings(&self.tenant), call);
+            let (page, is_exact) = with_exactness(read.await)?;
+            let readings = page.readings()?;
             self.warnings = page.warnings;
             self.expired_before = page.expired_before;
-            if !page.exact {
-                return Err(ReadError::Inexact(page.readings));
-            }
-            self.is_done = page.next_cursor.is_none();
-            self.cursor = page.next_cursor;
-            if !page.readings.is_empty() {
-                return Ok(Some(page.readings));
+            let readings = exact_if(is_exact, readings)?;
+            self.next = NextPage::at(page.next_cursor.as_deref());
+            if !readings.is_empty() {
+                return Ok(Some(readings));
             }
         }
         Ok(None)

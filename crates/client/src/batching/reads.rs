@@ -2,27 +2,20 @@
 //!
 //! Invariant: `Ok` is exact, and includes every item of this client that was acknowledged.
 
-use std::time::Duration;
-
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::Client;
 use super::concern::Concern;
+use super::failover::{exact_if, with_exactness, within};
 use super::types::ReadError;
 use crate::cohorts::TenantCohorts;
 use crate::error::ClientError;
-use crate::params::{Query, UsageParams};
-use crate::public::{TenantCount, requests};
+use crate::paging::NextPage;
+use crate::params::{CountsParams, Query, TenantsParams, UsageParams};
+use crate::public::{Counts, TenantCount, requests};
+use crate::read_call::ReadCall;
 use crate::route::Route;
-use crate::tenants::{self, TenantsPage, check_cursor};
-use crate::usage::{self, TenantUsage, UsagePage};
-
-/// How long the service may scan for a read of usage, or a page of readings.
-const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
-
-type Decode<T> = fn(&Value) -> Result<T, ClientError>;
+use crate::usage::{TenantUsage, UsagePageRequest};
 
 /// The result of looking up an id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +44,11 @@ pub struct Count {
     pub erased: bool,
 }
 
+#[derive(Deserialize)]
+struct OneCount {
+    count: u64,
+}
+
 impl Client {
     /// Returns the number of distinct ids of a tenant.
     ///
@@ -58,13 +56,15 @@ impl Client {
     /// [`ReadError`].
     pub async fn count(&self, tenant: &str) -> Result<u64, ReadError<u64>> {
         let route = Route::count(tenant)?;
-        let count: Decode<u64> = if route.is_by_query {
-            |answer| decode(&answer["counts"][0]["count"])
+        let call = if route.is_by_query {
+            ReadCall::json(route.target, Query::new()).and_then(|answer: Counts| {
+                let count = answer.counts.first().map(|row| row.count);
+                count.ok_or_else(|| ClientError::Unexpected("it has no count".to_owned()))
+            })
         } else {
-            |answer| decode(&answer["count"])
+            ReadCall::json(route.target, Query::new()).and_then(|OneCount { count }| Ok(count))
         };
-        let answer = self.read(Concern::Ids(tenant), &route.target, Query::new());
-        exact(&answer.await?, count)
+        self.read(Concern::Ids(tenant), call).await
     }
 
     /// Returns the counts of tenants. Each request, of about 80 UUIDs, reads one point in time.
@@ -75,27 +75,26 @@ impl Client {
         &self,
         tenants: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Vec<Count>, ReadError<Vec<Count>>> {
-        let tenants = Vec::from_iter(tenants.into_iter().map(Into::into));
-        within(self.deadline, self.read_counts(&tenants)).await
+        within(self.deadline, self.read_counts(&CountsParams::new(tenants))).await
     }
 
-    async fn read_counts(&self, tenants: &[String]) -> Result<Vec<Count>, ReadError<Vec<Count>>> {
+    async fn read_counts(
+        &self,
+        params: &CountsParams,
+    ) -> Result<Vec<Count>, ReadError<Vec<Count>>> {
         let mut counts = Vec::new();
-        let mut is_exact = true;
-        for some in requests(tenants) {
-            let query = some
-                .iter()
-                .map(|tenant| ("tenant", tenant.clone()))
-                .collect();
-            let answer = self.read(Concern::IdsOfEach(some), "counts", query).await?;
-            is_exact &= answer["exact"] == true;
-            counts.extend(decode::<Vec<Count>>(&answer["counts"])?);
+        let mut are_exact = true;
+        for some in requests(&params.tenants) {
+            let read = self.read(Concern::IdsOfEach(some), params.call(some)).await;
+            let (answer, is_exact) = with_exactness(read)?;
+            are_exact &= is_exact;
+            counts.extend(answer.counts.into_iter().map(|row| Count {
+                tenant: row.tenant,
+                count: row.count,
+                erased: row.erased,
+            }));
         }
-        if is_exact {
-            Ok(counts)
-        } else {
-            Err(ReadError::Inexact(counts))
-        }
+        exact_if(are_exact, counts)
     }
 
     /// Looks up an id.
@@ -103,9 +102,8 @@ impl Client {
     /// # Errors
     /// [`ReadError`].
     pub async fn lookup(&self, tenant: &str, id: &str) -> Result<Lookup, ReadError<Lookup>> {
-        let route = Route::item(tenant, id)?;
-        let answer = self.read(Concern::Ids(tenant), &route.target, Query::new());
-        exact(&answer.await?, decode)
+        let call = ReadCall::json(Route::item(tenant, id)?.target, Query::new());
+        self.read(Concern::Ids(tenant), call).await
     }
 
     /// Returns the usage of a tenant in a period.
@@ -117,9 +115,8 @@ impl Client {
         tenant: &str,
         period: &UsageParams,
     ) -> Result<TenantUsage, ReadError<TenantUsage>> {
-        let route = Route::usage(tenant)?;
-        let answer = self.read(Concern::Ids(tenant), &route.target, period.query());
-        exact(&answer.await?, decode)
+        self.read(Concern::Ids(tenant), period.usage_call(tenant)?)
+            .await
     }
 
     /// Returns the cohorts of a tenant in a period, which has no `measure` and at most 100 buckets.
@@ -131,118 +128,61 @@ impl Client {
         tenant: &str,
         period: &UsageParams,
     ) -> Result<TenantCohorts, ReadError<TenantCohorts>> {
-        let route = Route::cohorts(tenant)?;
-        let answer = self.read(Concern::Ids(tenant), &route.target, period.query());
-        exact(&answer.await?, decode)
+        self.read(Concern::Ids(tenant), period.cohorts_call(tenant)?)
+            .await
     }
 
     /// Lists the tenants that begin with `prefix`, with their counts.
     pub fn tenants(&self, prefix: &str) -> Pages<TenantCount> {
-        self.pages("tenants", prefix, Query::new(), counts)
+        self.pages(prefix, UsageParams::new(""), |_, page| {
+            let mut params = TenantsParams::default();
+            params = page.prefix.iter().fold(params, TenantsParams::prefix);
+            params = page.cursor.iter().fold(params, TenantsParams::cursor);
+            params = page.limit.into_iter().fold(params, TenantsParams::limit);
+            params.call().and_then(|page| {
+                Ok(TenantRows {
+                    rows: page.tenants,
+                    next_cursor: page.next_cursor,
+                    period_end: None,
+                })
+            })
+        })
     }
 
     /// Lists the usage of the tenants that begin with `prefix`. All pages have the same period.
     pub fn usage_by_tenant_with(&self, prefix: &str, period: &UsageParams) -> Pages<TenantUsage> {
-        self.pages("usage", prefix, period.query(), |page| {
-            Ok(UsagePage::from(decode::<usage::Listed>(page)?).tenants)
+        self.pages(prefix, period.clone(), |period, page| {
+            period.page_call(page).and_then(|page| {
+                let last = page.tenants.first().and_then(|it| it.buckets.last());
+                Ok(TenantRows {
+                    period_end: last.map(|bucket| bucket.to.clone()),
+                    rows: page.tenants,
+                    next_cursor: page.next_cursor,
+                })
+            })
         })
     }
 
-    fn pages<T>(
-        &self,
-        path: &'static str,
-        prefix: &str,
-        mut query: Query,
-        rows: Decode<Vec<T>>,
-    ) -> Pages<T> {
-        query.push(("prefix", prefix.to_owned()));
+    fn pages<T>(&self, prefix: &str, period: UsageParams, call: PageCall<T>) -> Pages<T> {
         Pages {
             client: self.clone(),
             prefix: prefix.to_owned(),
-            path,
-            query,
-            rows,
-            cursor: None,
-            is_done: false,
+            period,
+            limit: None,
+            call,
+            next: NextPage::First,
         }
-    }
-
-    pub(super) async fn read<T>(
-        &self,
-        concern: Concern<'_>,
-        path: &str,
-        query: Query,
-    ) -> Result<Value, ReadError<T>> {
-        within(self.deadline, self.read_unbounded(concern, path, query)).await
-    }
-
-    async fn read_unbounded<T>(
-        &self,
-        concern: Concern<'_>,
-        path: &str,
-        mut query: Query,
-    ) -> Result<Value, ReadError<T>> {
-        if self.flushes {
-            self.queue.flush_for_read(concern).await?;
-        }
-        let transport = &self.queue.transport;
-        let (mut tokens, needs_strong) = {
-            let session = transport.session.lock();
-            (session.tokens.clone(), session.needs_strong)
-        };
-        let own = tokens.len();
-        let given = query.extract_if(.., |(name, _)| *name == "after");
-        tokens.extend(given.map(|(_, token)| token));
-        if !transport.options.strong && !needs_strong {
-            match self.ask(path, &query, &tokens, false).await {
-                // A restored service lacks old tokens.
-                Err(ClientError::Refused { status: 400, .. }) if tokens.len() > 1 => {}
-                Ok(answer) if answer["exact"] != true && tokens.len() > 1 => {}
-                answer => return Ok(answer?),
-            }
-        }
-        let latest = &tokens[tokens.len().saturating_sub(1)..];
-        let answer = self.ask(path, &query, latest, true).await?;
-        if own > 1 && answer["exact"] == true {
-            transport.session.lock().fall_back();
-        }
-        Ok(answer)
-    }
-
-    /// Asks one coordinator after another until an answer is exact.
-    async fn ask(
-        &self,
-        path: &str,
-        query: &Query,
-        tokens: &[String],
-        strong: bool,
-    ) -> Result<Value, ClientError> {
-        let transport = &self.queue.transport;
-        let mut query = query.clone();
-        query.extend(tokens.iter().map(|token| ("after", token.clone())));
-        if strong {
-            query.retain(|(name, _)| *name != "consistency");
-            query.push(("consistency", "strong".to_owned()));
-        }
-        let timeout = if has(&query, "from") || has(&query, "order") {
-            transport.options.timeout.saturating_add(SCAN_TIMEOUT)
-        } else {
-            transport.options.timeout
-        };
-        let mut answer = Value::Null;
-        for _ in &transport.nodes {
-            let asked = transport.request(path, |http, url| {
-                http.get(url).query(&query).timeout(timeout)
-            });
-            answer = asked.await?;
-            if answer["exact"] == true {
-                break;
-            }
-            transport.prefer_next();
-        }
-        Ok(answer)
     }
 }
+
+/// A page of either list of tenants.
+struct TenantRows<T> {
+    rows: Vec<T>,
+    next_cursor: Option<String>,
+    period_end: Option<String>,
+}
+
+type PageCall<T> = fn(&UsageParams, &UsagePageRequest) -> ReadCall<TenantRows<T>>;
 
 /// A list of tenants in byte order, read page by page.
 #[derive(Debug)]
@@ -250,18 +190,17 @@ impl Client {
 pub struct Pages<T> {
     client: Client,
     prefix: String,
-    path: &'static str,
-    query: Query,
-    rows: Decode<Vec<T>>,
-    cursor: Option<String>,
-    is_done: bool,
+    /// A list of counts ignores the period.
+    period: UsageParams,
+    limit: Option<usize>,
+    call: PageCall<T>,
+    next: NextPage,
 }
 
 impl<T> Pages<T> {
     /// Sets the maximum number of tenants in a page.
     pub fn page_size(mut self, tenants: usize) -> Self {
-        self.query.retain(|(name, _)| *name != "limit");
-        self.query.push(("limit", tenants.to_string()));
+        self.limit = Some(tenants);
         self
     }
 
@@ -270,59 +209,21 @@ impl<T> Pages<T> {
     /// # Errors
     /// [`ReadError`]. The next call asks for the same page.
     pub async fn next_page(&mut self) -> Result<Option<Vec<T>>, ReadError<Vec<T>>> {
-        if self.is_done {
+        if self.next.is_none() {
             return Ok(None);
         }
-        let mut query = self.query.clone();
-        query.extend(self.cursor.clone().map(|cursor| ("cursor", cursor)));
-        let concern = Concern::AllBelow(&self.prefix);
-        let page = self.client.read(concern, self.path, query).await?;
-        let rows = exact(&page, self.rows)?;
-        let next = page["next_cursor"].as_str();
-        check_cursor(self.cursor.as_deref(), next)?;
+        let asked = UsagePageRequest {
+            prefix: Some(self.prefix.clone()),
+            cursor: self.next.cursor().map(str::to_owned),
+            limit: self.limit,
+        };
+        let call = (self.call)(&self.period, &asked);
+        let read = self.client.read(Concern::AllBelow(&self.prefix), call);
+        let (page, is_exact) = with_exactness(read.await)?;
+        let rows = exact_if(is_exact, page.rows)?;
         // The default end of a period moves every quarter of an hour.
-        if let Some(last) = page["tenants"][0]["buckets"]
-            .as_array()
-            .and_then(|all| all.last())
-            && !has(&self.query, "to")
-        {
-            self.query.push(("to", decode(&last["to"])?));
-        }
-        self.cursor = next.map(str::to_owned);
-        self.is_done = next.is_none();
+        self.period.to = self.period.to.take().or(page.period_end);
+        self.next = NextPage::at(page.next_cursor.as_deref());
         Ok(Some(rows))
-    }
-}
-
-/// Applies an optional deadline to a whole call, which may consist of several reads.
-pub(super) async fn within<A, T>(
-    deadline: Option<Duration>,
-    call: impl Future<Output = Result<A, ReadError<T>>>,
-) -> Result<A, ReadError<T>> {
-    match deadline {
-        Some(limit) => {
-            (tokio::time::timeout(limit, call).await).unwrap_or(Err(ReadError::Deadline))
-        }
-        None => call.await,
-    }
-}
-
-fn has(query: &Query, parameter: &str) -> bool {
-    query.iter().any(|(name, _)| *name == parameter)
-}
-
-fn counts(answer: &Value) -> Result<Vec<TenantCount>, ClientError> {
-    Ok(TenantsPage::from(decode::<tenants::Listed>(answer)?).tenants)
-}
-
-pub(super) fn decode<T: DeserializeOwned>(answer: &Value) -> Result<T, ClientError> {
-    T::deserialize(answer).map_err(|error| ClientError::Unexpected(error.to_string()))
-}
-
-pub(super) fn exact<T>(answer: &Value, decode: Decode<T>) -> Result<T, ReadError<T>> {
-    if answer["exact"] == true {
-        Ok(decode(answer)?)
-    } else {
-        Err(ReadError::Inexact(decode(answer)?))
     }
 }

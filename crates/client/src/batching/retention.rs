@@ -6,10 +6,10 @@ use serde::Deserialize;
 
 use super::Client;
 use super::concern::Concern;
-use super::reads::{decode, exact};
 use super::types::ReadError;
 use crate::error::ClientError;
 use crate::params::Query;
+use crate::read_call::ReadCall;
 use crate::retention::{Horizon, PATH};
 
 #[derive(Deserialize)]
@@ -25,10 +25,9 @@ impl Client {
     /// # Errors
     /// [`ReadError`].
     pub async fn horizon(&self) -> Result<Option<String>, ReadError<Option<String>>> {
-        let answer = self.read(Concern::Nothing, PATH, Query::new()).await?;
-        exact(&answer, |answer| {
-            Ok(decode::<Horizon>(answer)?.expired_before)
-        })
+        let call = ReadCall::json(PATH, Query::new());
+        let call = call.and_then(|horizon: Horizon| Ok(horizon.expired_before));
+        self.read(Concern::Nothing, call).await
     }
 
     /// Sends what is queued, then permanently expires all tenants' earlier readings, like

@@ -14,7 +14,7 @@ use super::session::Session;
 use super::types::Options;
 use super::warnings::Warnings;
 use crate::error::{ClientError, no_answer};
-use crate::public::{PublicClient, endpoint};
+use crate::public::{Answer, PublicClient, endpoint};
 use crate::retries::{Coordinators, Retries};
 
 pub(super) struct Transport {
@@ -105,6 +105,18 @@ impl Transport {
         path: &str,
         build: impl Fn(&reqwest::Client, Url) -> RequestBuilder,
     ) -> Result<T, ClientError> {
+        let answered = self.exchange(is_final, may_count, path, build).await;
+        answered.map(|(decoded, _)| decoded)
+    }
+
+    /// Like [`Self::request_until`], and also returns the response that was decoded.
+    pub(super) async fn exchange<T: DeserializeOwned>(
+        &self,
+        is_final: impl Fn(&ClientError) -> bool,
+        may_count: &mut bool,
+        path: &str,
+        build: impl Fn(&reqwest::Client, Url) -> RequestBuilder,
+    ) -> Result<(T, Answer), ClientError> {
         let mut retries = self.retries();
         let mut delay = retries.choose(Instant::now())?;
         loop {
@@ -122,7 +134,7 @@ impl Transport {
             };
             match answer
                 .map_err(|it| no_answer(&it))
-                .and_then(|it| it.decode())
+                .and_then(|it| Ok((it.decode()?, it)))
             {
                 Err(error) if !is_final(&error) => delay = retries.after(error)?,
                 outcome => return outcome,

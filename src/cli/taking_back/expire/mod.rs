@@ -8,8 +8,8 @@ use std::io::IsTerminal;
 
 use clap::Args;
 use headcount_calendar::{Numbers, TimeError, parse_instant_ms, zone};
+use headcount_client::command::ServiceClient;
 use headcount_expire::{Carry, Error, Expirer, Options};
-use headcount_service_client::ServiceClient;
 use jiff::tz::TimeZone;
 use thiserror::Error;
 

@@ -212,9 +212,7 @@ async fn the_front_answers_posts_spends_and_counts_and_leaves_the_rest_whole() {
             idle_timeout: IDLE,
         };
         let deadline = Instant::now() + IDLE;
-        let handover = front
-            .run(deadline, pin!(pending()))
-            .await;
+        let handover = front.run(deadline, pin!(pending())).await;
         let unread = handover.expect("no error").expect("open").unread;
         assert_eq!(String::from_utf8_lossy(&unread), rest);
         let responses = String::from_utf8_lossy(&output)

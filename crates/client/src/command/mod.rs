@@ -1,4 +1,5 @@
 //! The connection of a command to a service: it retries requests, and reads lists page by page.
+//! Only the program `headcount` uses this module, and any release may change it.
 //!
 //! Invariant: nothing here writes to a terminal. The command decides how a wait is shown.
 
@@ -6,6 +7,7 @@ mod pages;
 mod service;
 mod words;
 
+pub use crate::paging::Page;
 pub use pages::{List, MeterList, PageSize, Pages, ReadingList};
 pub use service::{Retry, RetryLimits, ServiceClient};
 pub use words::{first_names, remedy};

@@ -4,12 +4,13 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use headcount_client::{
+use crate::{
     ClientError, MeterPage, MeterParams, MeterTenants, PublicClient, ReadingsPage, ReadingsParams,
     TenantsPage, TenantsParams,
 };
 
-use crate::service::{INEXACT_STATUS, ServiceClient};
+use super::service::{INEXACT_STATUS, ServiceClient};
+use crate::paging::{NextPage, Page};
 
 /// The factor by which a page shrinks after a failure.
 const PAGE_DIVISOR: usize = 10;
@@ -17,7 +18,7 @@ const PAGE_DIVISOR: usize = 10;
 /// A read that has pages.
 pub trait List {
     /// The answer to one request.
-    type Page;
+    type Page: Page;
 
     /// Asks once for the page at `cursor`, with at most `limit` rows.
     fn read(
@@ -26,12 +27,6 @@ pub trait List {
         cursor: Option<&str>,
         limit: usize,
     ) -> impl Future<Output = Result<Self::Page, ClientError>>;
-
-    /// `None` for the last page.
-    fn next_cursor(page: &Self::Page) -> Option<&str>;
-
-    /// Whether the page includes everything that the read requires.
-    fn is_exact(page: &Self::Page) -> bool;
 }
 
 /// The `limit` of a list's requests, which shrinks if a page is too much for the service.
@@ -75,8 +70,7 @@ pub struct Pages<'a, L> {
     pub list: L,
     size: PageSize,
     limit: AtomicUsize,
-    cursor: Option<String>,
-    is_done: bool,
+    next: NextPage,
 }
 
 impl ServiceClient {
@@ -87,8 +81,7 @@ impl ServiceClient {
             list,
             size,
             limit: size.first.into(),
-            cursor: None,
-            is_done: false,
+            next: NextPage::First,
         }
     }
 }
@@ -99,14 +92,13 @@ impl<L: List> Pages<'_, L> {
     /// # Errors
     /// As [`ServiceClient::retried`].
     pub async fn next(&mut self) -> Result<Option<L::Page>, ClientError> {
-        if self.is_done {
+        if self.next.is_none() {
             return Ok(None);
         }
         let page = self.service.retried(|| self.attempt()).await?;
         let limit = self.limit.get_mut();
         *limit = self.size.regained.min(2 * *limit).max(*limit);
-        self.cursor = L::next_cursor(&page).map(str::to_owned);
-        self.is_done = self.cursor.is_none();
+        self.next = NextPage::at(page.next_cursor());
         Ok(Some(page))
     }
 
@@ -115,11 +107,11 @@ impl<L: List> Pages<'_, L> {
     /// one.
     async fn attempt(&self) -> Result<L::Page, ClientError> {
         let api = &self.service.api;
-        let cursor = self.cursor.as_deref();
+        let cursor = self.next.cursor();
         loop {
             let limit = self.limit.load(Ordering::Relaxed);
             let error = match self.list.read(api, cursor, limit).await {
-                Ok(page) => match self.service.check_exact(L::is_exact(&page)).await {
+                Ok(page) => match self.service.check_exact(page.is_exact()).await {
                     Ok(()) => return Ok(page),
                     Err(error) => error,
                 },
@@ -157,14 +149,6 @@ impl List for TenantsParams {
         let params = cursor.into_iter().fold(self.clone(), Self::cursor);
         api.tenants_with(&params.limit(limit)).await
     }
-
-    fn next_cursor(page: &TenantsPage) -> Option<&str> {
-        page.next_cursor.as_deref()
-    }
-
-    fn is_exact(page: &TenantsPage) -> bool {
-        page.exact
-    }
 }
 
 /// The amounts of some tenants in a meter.
@@ -186,14 +170,6 @@ impl List for MeterList {
     ) -> Result<MeterPage, ClientError> {
         let params = self.params.clone().limit(limit);
         api.meter_page_with(&self.tenants, &params, cursor).await
-    }
-
-    fn next_cursor(page: &MeterPage) -> Option<&str> {
-        page.next_cursor.as_deref()
-    }
-
-    fn is_exact(page: &MeterPage) -> bool {
-        page.exact
     }
 }
 
@@ -221,13 +197,5 @@ impl List for ReadingList {
     ) -> Result<ReadingsPage, ClientError> {
         let params = self.params.clone().limit(limit);
         api.readings_page_with(&self.tenant, &params, cursor).await
-    }
-
-    fn next_cursor(page: &ReadingsPage) -> Option<&str> {
-        page.next_cursor.as_deref()
-    }
-
-    fn is_exact(page: &ReadingsPage) -> bool {
-        page.exact
     }
 }

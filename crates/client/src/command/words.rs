@@ -2,9 +2,9 @@
 //!
 //! Invariant: a message stays short, however many names there are.
 
-use headcount_client::ClientError;
+use crate::ClientError;
 
-use crate::service::INEXACT_STATUS;
+use super::service::INEXACT_STATUS;
 
 /// The most names in a message.
 const NAMES_MAX: usize = 20;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use headcount_client::{ClientError, HealthCheck, PublicClient, Retries};
+use crate::{ClientError, HealthCheck, PublicClient, Retries};
 
 /// The status in the error about an inexact answer.
 pub(crate) const INEXACT_STATUS: u16 = 200;
