@@ -14,7 +14,7 @@ use headcount_counter::{CounterTask, apply};
 use headcount_keys::{KeyScope, Keys, NewKey};
 use headcount_log::wire::{decode, encode};
 use headcount_model::{ItemHash, Partition, TenantItems};
-use headcount_parse::{BodySpec, Encoding, Format, Invalid};
+use headcount_parse::{BodyFormat, BodySpec, Encoding, Invalid};
 use headcount_replication::{BarrierEpochs, Batch, Entropy, Epoch, Position, Token};
 use headcount_rpc::messages::{CountsAnswers, CountsGroup, Message, Request};
 use headcount_rpc::{Answers, CountsQuery, ReadRequirement};
@@ -50,15 +50,15 @@ fn bodies(meter: &mut Meter) {
     let one = fixtures::item_json(5).into_bytes();
     let parse = |body: &mut &Vec<u8>| {
         for _ in 0..100 {
-            black_box(items(Format::Json, black_box(body))).expect("an item");
+            black_box(items(BodyFormat::Json, black_box(body))).expect("an item");
         }
     };
     meter.case("parse_item_100_times", 100, || &one, parse);
     let array = fixtures::array();
     let ndjson = fixtures::ndjson();
-    let parse = |body: &mut &Vec<u8>| items(Format::Json, body).expect("items");
+    let parse = |body: &mut &Vec<u8>| items(BodyFormat::Json, body).expect("items");
     meter.case("parse_array_1000", ITEMS, || &array, parse);
-    let parse = |body: &mut &Vec<u8>| items(Format::Ndjson, body).expect("items");
+    let parse = |body: &mut &Vec<u8>| items(BodyFormat::Ndjson, body).expect("items");
     meter.case("parse_ndjson_1000", ITEMS, || &ndjson, parse);
     let ids: Vec<String> = (0..ITEMS).map(fixtures::id).collect();
     let hash = |ids: &mut &Vec<String>| {

@@ -189,7 +189,7 @@ pub(crate) async fn add(args: &AddArgs) -> Result<bool, AddError> {
 }
 
 /// Why not all items were acknowledged.
-pub(super) struct Stop {
+pub(super) struct AddStop {
     /// The number of acknowledged items.
     pub accepted: usize,
     /// Whether unacknowledged items may have been counted too.
@@ -204,7 +204,7 @@ pub(super) async fn post(
     target: PostKind,
     items: &[Value],
     mut size: usize,
-) -> Result<Option<u64>, Stop> {
+) -> Result<Option<u64>, AddStop> {
     // The items before `doubted` were in an attempt whose outcome is unknown.
     let mut accepted = 0;
     let mut doubted = 0;
@@ -240,7 +240,7 @@ pub(super) async fn post(
             continue;
         }
         let waited = retry.after(error).await;
-        waited.map_err(|error| Stop {
+        waited.map_err(|error| AddStop {
             accepted,
             in_doubt: doubted > accepted,
             error,

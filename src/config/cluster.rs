@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::Args;
 use headcount_units::time;
 
-use super::values::{self, FromFile, List, Maybe, optional};
+use super::values::{self, FromFile, Maybe, ValueList, optional};
 use super::{CommonArgs, HOUR, InvalidSetting, MS};
 use headcount_auth::ClusterSecret;
 use headcount_log_amqp::{AccessSource, AmqpUrl, BrokerAccess, QueueType};
@@ -63,12 +63,12 @@ pub(crate) struct BrokerArgs {
     /// hosts by commas.
     #[arg(long, env, value_name = "URL", hide_env_values = true,
           value_parser = values::urls::<AmqpUrl>)]
-    pub amqp_url: Vec<List<AmqpUrl>>,
+    pub amqp_url: Vec<ValueList<AmqpUrl>>,
     /// File containing the RabbitMQ URL, which keeps the password off the command line. If amqp-url
     /// is also set, a flag overrides a variable, and a variable overrides the settings file.
     #[arg(long, env, value_name = "FILE", default_value = "",
           value_parser = values::from_file(values::private_url_file::<AmqpUrl>))]
-    pub amqp_url_file: FromFile<List<AmqpUrl>>,
+    pub amqp_url_file: FromFile<ValueList<AmqpUrl>>,
     /// PEM file with certificate authorities to trust for amqps:// and the management API, in
     /// addition to the system's.
     #[arg(long, env, value_name = "FILE", default_value = "",

@@ -88,7 +88,7 @@ fn replicas(text: &str) -> Result<usize, String> {
     whole(1..=REPLICAS_MAX)(text)
 }
 
-fn placement(text: &str) -> values::Parsed<FirstPlacement> {
+fn placement(text: &str) -> values::ParsedSetting<FirstPlacement> {
     match text {
         "balanced" => Ok(FirstPlacement::Balanced),
         "neighbours" | "neighbors" => Ok(FirstPlacement::Neighbours),

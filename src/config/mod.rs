@@ -34,7 +34,7 @@ use std::time::Duration;
 use clap::{Arg, ArgAction, Args, Command};
 use headcount_units::{GIB, MIB, TIB, size, time, whole};
 
-use self::values::{List, Maybe, optional};
+use self::values::{Maybe, ValueList, optional};
 use crate::telemetry::LogFormat;
 use headcount_coordinator::{AdmissionLimits, CoordinatorOptions};
 use headcount_http::{AccessLimits, BodyLimits, HttpLimits, ServerLimits};
@@ -126,13 +126,13 @@ pub(crate) struct CoordinatorArgs {
     /// which broker nodes hold each queue; separate several hosts by commas.
     #[arg(long, env, value_name = "URL", hide_env_values = true,
           value_parser = values::urls::<ManagementUrl>)]
-    pub management_url: Vec<List<ManagementUrl>>,
+    pub management_url: Vec<ValueList<ManagementUrl>>,
     /// File containing the management URL, which keeps the password off the command line. If
     /// management-url is also set, a flag overrides a variable, and a variable overrides the
     /// settings file.
     #[arg(long, env, value_name = "FILE", default_value = "",
           value_parser = values::private_url_file::<ManagementUrl>)]
-    pub management_url_file: List<ManagementUrl>,
+    pub management_url_file: ValueList<ManagementUrl>,
 }
 
 /// The settings of `headcount counter`.
@@ -308,11 +308,11 @@ pub(crate) struct ApiArgs {
     /// Origins from which browsers may send cross-origin requests, such as https://app.example; *
     /// allows any.
     #[arg(long, env, value_name = "ORIGIN,…", default_value = "", value_parser = values::origins)]
-    pub cors_origins: List<String>,
+    pub cors_origins: ValueList<String>,
     /// Additional names to accept in the Host header when the service listens only on loopback,
     /// such as a proxy's public name; * allows any.
     #[arg(long, env, value_name = "NAME,…", default_value = "", value_parser = values::hosts)]
-    pub hosts: List<String>,
+    pub hosts: ValueList<String>,
     /// The API keys file.
     #[command(flatten)]
     pub keys: KeysFileArgs,

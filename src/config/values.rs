@@ -27,7 +27,7 @@ use headcount_replication::{CounterHistory, CounterName};
 pub(super) type Maybe<T> = Option<T>;
 /// A `Vec` parsed from a single value. The alias keeps clap's derive from treating the field as a
 /// repeated argument.
-pub(super) type List<T> = Vec<T>;
+pub(super) type ValueList<T> = Vec<T>;
 
 /// Byte order marks of UTF-16.
 const UTF_16_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
@@ -56,7 +56,7 @@ pub(super) fn from_file<T: 'static, E: 'static>(
 }
 
 /// A parsed setting, or an error message.
-pub(crate) type Parsed<T> = Result<T, &'static str>;
+pub(crate) type ParsedSetting<T> = Result<T, &'static str>;
 
 /// Wraps a parser so that empty text yields `None`.
 pub(super) fn optional<T, E>(
@@ -69,25 +69,25 @@ where
     move |text| (!text.is_empty()).then(|| parse(text)).transpose()
 }
 
-pub(crate) fn address(text: &str) -> Parsed<SocketAddress> {
+pub(crate) fn address(text: &str) -> ParsedSetting<SocketAddress> {
     text.parse().map_err(|_| {
         "it must be an address and port such as 127.0.0.1:3000 or [::1]:3000, or unix:/path of a \
          socket"
     })
 }
 
-pub(super) fn directory(text: &str) -> Parsed<PathBuf> {
+pub(super) fn directory(text: &str) -> ParsedSetting<PathBuf> {
     (!text.is_empty())
         .then(|| PathBuf::from(text))
         .ok_or("it must be the path of a directory")
 }
 
-pub(super) fn path(text: &str) -> Parsed<PathBuf> {
+pub(super) fn path(text: &str) -> ParsedSetting<PathBuf> {
     Ok(PathBuf::from(text))
 }
 
 /// Parses the URL at which other nodes reach this one.
-pub(super) fn node_url(text: &str) -> Parsed<String> {
+pub(super) fn node_url(text: &str) -> ParsedSetting<String> {
     const FORM: &str = "it must be a URL such as http://host:3001, or unix:/path of a socket";
     // The URL is announced verbatim, and earlier releases require the scheme.
     let NodeUrl { base, socket } = NodeUrl::parse_with_scheme(text).map_err(|_| FORM)?;
@@ -110,7 +110,7 @@ pub(super) fn node_url(text: &str) -> Parsed<String> {
 }
 
 /// Parses a counter name. Rejects `local`, the name that `serve` records in its data directory.
-pub(crate) fn counter(text: &str) -> Parsed<CounterName> {
+pub(crate) fn counter(text: &str) -> ParsedSetting<CounterName> {
     CounterName::new(text)
         .filter(|name| name.as_str() != "local")
         .ok_or("it must be a name such as c1: up to 64 letters, digits, - and _")
@@ -120,7 +120,7 @@ pub(crate) fn counter(text: &str) -> Parsed<CounterName> {
 pub(super) const COUNTERS: &str = "it must be distinct counter names of letters, digits, - and _, \
                                    separated by commas, such as c1,c2,c3";
 
-pub(super) fn counters_or_none(text: &str) -> Parsed<CounterHistory> {
+pub(super) fn counters_or_none(text: &str) -> ParsedSetting<CounterHistory> {
     if text.is_empty() {
         return Ok(CounterHistory::default());
     }
@@ -136,7 +136,7 @@ pub(super) fn counters_or_none(text: &str) -> Parsed<CounterHistory> {
 
 /// Parses a prefix or a cluster id: AMQP limits names to 255 bytes, and the broker reserves `amq.`
 /// for itself.
-pub(super) fn word(text: &str) -> Parsed<String> {
+pub(super) fn word(text: &str) -> ParsedSetting<String> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     let fits = (1..=64).contains(&text.len()) && text.bytes().all(is_plain);
     (fits && !text.starts_with("amq."))
@@ -144,7 +144,7 @@ pub(super) fn word(text: &str) -> Parsed<String> {
         .ok_or("it must be 1 to 64 letters, digits, -, _ and ., not starting with amq.")
 }
 
-pub(super) fn queue_type(text: &str) -> Parsed<QueueType> {
+pub(super) fn queue_type(text: &str) -> ParsedSetting<QueueType> {
     match text {
         "quorum" => Ok(QueueType::Quorum),
         "classic" => Ok(QueueType::Classic),
@@ -152,7 +152,7 @@ pub(super) fn queue_type(text: &str) -> Parsed<QueueType> {
     }
 }
 
-pub(super) fn log_format(text: &str) -> Parsed<LogFormat> {
+pub(super) fn log_format(text: &str) -> ParsedSetting<LogFormat> {
     match text {
         "auto" => Ok(LogFormat::Auto),
         "text" => Ok(LogFormat::Text),
@@ -162,7 +162,7 @@ pub(super) fn log_format(text: &str) -> Parsed<LogFormat> {
 }
 
 /// Parses origins: scheme, host and port each, or `*`, or `null`.
-pub(super) fn origins(text: &str) -> Parsed<Vec<String>> {
+pub(super) fn origins(text: &str) -> ParsedSetting<Vec<String>> {
     let is_origin = |text: &str| {
         let address = text.split_once("://").map(|(_, address)| address);
         matches!(text, "*" | "null") || address.is_some_and(is_host)
@@ -173,7 +173,7 @@ pub(super) fn origins(text: &str) -> Parsed<Vec<String>> {
     )
 }
 
-pub(super) fn hosts(text: &str) -> Parsed<Vec<String>> {
+pub(super) fn hosts(text: &str) -> ParsedSetting<Vec<String>> {
     list(text, is_host).ok_or(
         "it must be host names without a port, separated by commas, such as counts.example; or *",
     )

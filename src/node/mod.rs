@@ -29,7 +29,7 @@ pub(crate) use headcount_store::disk::{BackupSummary, Salvaged};
 pub(crate) use headcount_store::verify::Recount;
 pub(crate) use keys_place::{KeysPlaceError, keys_file, keys_file_to_change};
 pub(crate) use operator::{remake_queue, remove_counter, seal_cluster, skip_poison};
-pub(crate) use reload::expiry::Expiry;
+pub(crate) use reload::expiry::CertificateExpiry;
 pub(crate) use serve::serve;
 
 use std::path::PathBuf;

@@ -13,7 +13,7 @@ use headcount_store::data_dir::{DataDir, ExpectedOwner};
 use headcount_store::disk::{DiskOptions, DiskStore};
 use headcount_store::memory::MemoryStore;
 use headcount_store::verify::recount;
-use headcount_store::{Snapshot, Store, StoreError, StoreReader, TenantCount};
+use headcount_store::{Snapshot, Store, StoreError, StoreReader, StoredCount};
 use tempfile::TempDir;
 
 /// Options with memtables of 28 keys.
@@ -144,7 +144,7 @@ pub fn list(
     };
     let listed = reader.list(&reader.committed(), &range);
     let listed = listed.finish().expect("read").into_iter();
-    let count = |(name, count): TenantCount| (name.to_string(), count);
+    let count = |(name, count): StoredCount| (name.to_string(), count);
     listed.map(count).collect()
 }
 

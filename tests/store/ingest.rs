@@ -3,7 +3,7 @@
 //! Invariant: every test runs against every implementation. Parts that need a disk are skipped for
 //! stores without one.
 
-use headcount_replication::{EpochPosition, Position, Sequences, Verdict};
+use headcount_replication::{BatchVerdict, EpochPosition, Position, Sequences};
 use headcount_store::{Store, StoreError, StoreReader};
 
 use super::harness::{
@@ -49,7 +49,7 @@ fn nothing_of_an_ingest_is_seen_before_its_finish<H: Harness>() {
     check(10);
     assert_eq!(commit(&mut store, "a", [199]), 1, "not there before");
     check(11);
-    assert_eq!(store.judge(batch(0, 1), 0), Verdict::New);
+    assert_eq!(store.judge(batch(0, 1), 0), BatchVerdict::New);
     let snapshot = reader.snapshot().expect("a snapshot");
     store.finish_ingest(&position(&[1], 7), true).expect("done");
     assert_eq!((count(&reader, "a"), count(&reader, "b")), (200, 100));
@@ -58,7 +58,7 @@ fn nothing_of_an_ingest_is_seen_before_its_finish<H: Harness>() {
             .contains(&tenant("a"), &hashes([150])[0])
             .expect("read")
     );
-    assert_eq!(store.judge(batch(0, 1), 7), Verdict::Applied);
+    assert_eq!(store.judge(batch(0, 1), 7), BatchVerdict::Applied);
     assert_eq!(items(snapshot).len(), 11, "a snapshot stays as it was");
     assert_eq!(commit(&mut store, "b", 95..105), 5);
     verify(&store);
@@ -202,7 +202,7 @@ fn a_finished_ingest_survives_a_crash_and_a_close<H: Harness>() {
         let counts = ["a", "b", "c"].map(|name| count(&store.reader(), name));
         assert_eq!(counts, [20, 200, 5 + step]);
         assert!(store.reader().committed().complete());
-        assert_eq!(store.judge(batch(0, 2), 3), Verdict::Applied);
+        assert_eq!(store.judge(batch(0, 2), 3), BatchVerdict::Applied);
         verify(&store);
         commit(&mut store, "c", [5 + step as u32]);
     }
@@ -248,9 +248,9 @@ fn positions_are_merged<H: Harness>() {
         let position = reader.committed().position().clone();
         assert_eq!(position.get(epoch).as_deref(), Some(&expected));
         assert_eq!(reader.committed().position().len(), 2);
-        assert_eq!(store.judge(batch(0, 4), 0), Verdict::Applied);
-        assert_eq!(store.judge(batch(0, 7), 71), Verdict::Fork);
-        assert_eq!(store.judge(batch(0, 8), 0), Verdict::New);
+        assert_eq!(store.judge(batch(0, 4), 0), BatchVerdict::Applied);
+        assert_eq!(store.judge(batch(0, 7), 71), BatchVerdict::Fork);
+        assert_eq!(store.judge(batch(0, 8), 0), BatchVerdict::New);
         store = match harness.crash(store) {
             Ok(store) | Err(store) => store,
         };
@@ -295,7 +295,7 @@ fn an_empty_ingest_brings_its_position<H: Harness>() {
         Ok(store) | Err(store) => store,
     };
     assert_eq!(store.reader().committed().tenants(), 0);
-    assert_eq!(store.judge(batch(0, 1), 9), Verdict::Applied);
+    assert_eq!(store.judge(batch(0, 1), 9), BatchVerdict::Applied);
     assert!(store.reader().committed().complete());
     let covered = store.reader().committed().position().requirement();
     assert_eq!(covered.iter().count(), 1);
@@ -317,7 +317,7 @@ fn what_is_staged_is_committed_by_the_finish<H: Harness>() {
     };
     assert_eq!(count(&store.reader(), "a"), 2);
     assert_eq!(count(&store.reader(), "b"), 11);
-    assert_eq!(store.judge(batch(0, 1), 1), Verdict::Applied);
+    assert_eq!(store.judge(batch(0, 1), 1), BatchVerdict::Applied);
     verify(&store);
 }
 

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use headcount_model::{ItemHash, NewBits, TenantItems};
-use headcount_replication::{Position, Verdict};
+use headcount_replication::{BatchVerdict, Position};
 use headcount_store::verify::recount;
 use headcount_store::{Snapshot, Store, StoreReader};
 use proptest::prelude::*;
@@ -102,7 +102,7 @@ fn check_reader(reader: &impl StoreReader, state: &State) {
             let verdict = committed.position().judge(batch(epoch, sequence), 0);
             let is_known = state.batches.contains_key(&(epoch, sequence));
             assert_eq!(
-                verdict != Verdict::New,
+                verdict != BatchVerdict::New,
                 is_known,
                 "batch {epoch} {sequence}"
             );
@@ -163,7 +163,7 @@ fn record_batch(store: &mut impl Store, model: &mut Model, of: (u16, u64), check
     let (epoch, sequence) = of;
     let id = batch(epoch, sequence);
     let known = model.staged.batches.contains_key(&of);
-    assert_eq!(store.judge(id, checksum) != Verdict::New, known);
+    assert_eq!(store.judge(id, checksum) != BatchVerdict::New, known);
     if !known {
         store.record(id, checksum);
         model.staged.batches.insert(of, checksum);

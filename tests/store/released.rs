@@ -10,7 +10,7 @@ use headcount_counter::apply;
 use headcount_counter::snapshot::{Part, SnapshotDecoder, SnapshotEncoder};
 use headcount_log::wire::{decode, encode};
 use headcount_model::{
-    Decimal, Entry, GroupName, ItemHash, ListOf, MeterQuestion, Order, TenantItems, TenantName,
+    Decimal, GroupName, ItemHash, ListEntry, ListOf, MeterQuestion, Order, TenantItems, TenantName,
     Version,
 };
 use headcount_replication::{Batch, BatchId, Epoch};
@@ -198,7 +198,7 @@ fn a_batch_is_what_was_written() {
 }
 
 /// The entries of a tenant that have not expired.
-fn list(store: &DiskStore, name: &str) -> Vec<Entry> {
+fn list(store: &DiskStore, name: &str) -> Vec<ListEntry> {
     let horizon = store.reader().committed().horizon();
     let question = MeterQuestion::List(Box::new(ListOf {
         tenant: tenant(name),

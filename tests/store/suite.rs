@@ -3,8 +3,8 @@
 //! Invariant: every test runs against every implementation. Parts that need a disk are skipped for
 //! stores without one.
 
-use headcount_model::{ItemHash, Measure, Period, Quarter, UsageKind};
-use headcount_replication::{Generation, KeptGeneration, Verdict};
+use headcount_model::{ItemHash, Period, Quarter, UsageKind, UsageMeasure};
+use headcount_replication::{BatchVerdict, Generation, KeptGeneration};
 use headcount_store::usage::{Scan, UsageOf};
 use headcount_store::verify::recount;
 use headcount_store::{Store, StoreReader};
@@ -78,13 +78,16 @@ fn sightings_are_in_usage_and_in_nothing_else<H: Harness>() {
         )
     };
     assert_eq!(
-        usage(Measure::Distinct),
+        usage(UsageMeasure::Distinct),
         [(50, 30, 30), (5, 0, 5), (0, 0, 0)]
     );
-    assert_eq!(usage(Measure::New), [(49, 29, 20), (5, 0, 5), (0, 0, 0)]);
+    assert_eq!(
+        usage(UsageMeasure::New),
+        [(49, 29, 20), (5, 0, 5), (0, 0, 0)]
+    );
     let window = UsageKind::Rolling(2.try_into().expect("positive"));
-    assert_eq!(shaped(Measure::Distinct, window)[0].buckets, [50]);
-    let cohorts = shaped(Measure::Distinct, UsageKind::Cohorts);
+    assert_eq!(shaped(UsageMeasure::Distinct, window)[0].buckets, [50]);
+    let cohorts = shaped(UsageMeasure::Distinct, UsageKind::Cohorts);
     assert_eq!(cohorts[0].buckets, [29, 9, 20]);
     assert_eq!(count(&reader, "a"), 50);
     assert_eq!(list(&reader, "", None, 2).len(), 2);
@@ -132,7 +135,7 @@ fn readers_see_commits_only<H: Harness>() {
     assert!(reader.committed().complete());
     assert_eq!(
         reader.committed().position().judge(batch(0, 1), 7),
-        Verdict::Applied
+        BatchVerdict::Applied
     );
     assert!(reader.contains(&tenant("a"), &hash).expect("read"));
     assert_eq!(items(reader.snapshot().expect("a snapshot")).len(), 1);
@@ -159,11 +162,11 @@ fn the_same_id_counts_for_each_tenant<H: Harness>() {
 
 fn batches_are_judged_with_what_is_staged<H: Harness>() {
     let (_harness, mut store) = H::make();
-    assert_eq!(store.judge(batch(1, 1), 5), Verdict::New);
+    assert_eq!(store.judge(batch(1, 1), 5), BatchVerdict::New);
     store.record(batch(1, 1), 5);
-    assert_eq!(store.judge(batch(1, 1), 5), Verdict::Applied);
-    assert_eq!(store.judge(batch(1, 1), 6), Verdict::Fork);
-    assert_eq!(store.judge(batch(2, 1), 5), Verdict::New);
+    assert_eq!(store.judge(batch(1, 1), 5), BatchVerdict::Applied);
+    assert_eq!(store.judge(batch(1, 1), 6), BatchVerdict::Fork);
+    assert_eq!(store.judge(batch(2, 1), 5), BatchVerdict::New);
 }
 
 fn completeness_is_committed_like_the_rest<H: Harness>() {
@@ -295,7 +298,7 @@ fn nothing_committed_is_lost_by_a_crash<H: Harness>() {
         assert_eq!(before, after);
         assert_eq!(
             store.judge(batch(0, u64::from(round) + 1), round),
-            Verdict::Applied
+            BatchVerdict::Applied
         );
         assert_eq!(
             insert(&mut store, &format!("t{}", round % 3), &ids).expect("inserted"),

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a new measure fails here until the other clients and the dashboard have it.
 
-use headcount_model::{Aggregate, Measure};
+use headcount_model::{Aggregate, UsageMeasure};
 
 /// Each file, and what stands in its line with the list.
 const LISTS: [(&str, &str); 3] = [
@@ -39,7 +39,7 @@ fn assert_listed(path: &str, mark: &str, measure: &str) {
 #[test]
 fn the_clients_and_the_dashboard_name_every_measure() {
     for (path, mark) in LISTS {
-        for measure in Measure::ALL {
+        for measure in UsageMeasure::ALL {
             assert_listed(path, mark, measure.as_str());
         }
     }

@@ -26,7 +26,7 @@ use data_encoding::BASE64URL_NOPAD;
 use parking_lot::Mutex;
 
 use crate::replay::ReplayWindow;
-use crate::{ClusterSecret, Mac, MacKey, Purpose};
+use crate::{ClusterSecret, Mac, MacKey, MacPurpose};
 
 /// The authentication scheme (RFC 9110 §11.1).
 pub const SCHEME: &str = "Headcount-MAC";
@@ -60,7 +60,7 @@ pub struct RequestHead<'r> {
 impl RequestHead<'_> {
     fn mac(&self, key: &MacKey, asker: u64, number: u64, challenge: &Challenge) -> Mac {
         key.mac(
-            Purpose::Request,
+            MacPurpose::Request,
             &[
                 challenge,
                 &asker.to_be_bytes(),
@@ -105,7 +105,7 @@ impl Exchange {
         let status = status.to_be_bytes();
         let head: [&[u8]; 2] = [request, &status];
         let whole: Vec<&[u8]> = head.into_iter().chain(body).collect();
-        self.key.mac(Purpose::Answer, &whole)
+        self.key.mac(MacPurpose::Answer, &whole)
     }
 }
 
@@ -274,7 +274,7 @@ impl Verifier {
 
 /// A challenge that nobody can predict who does not know the seed.
 fn challenge(seed: &MacKey, round: u64) -> Challenge {
-    let derived = seed.mac(Purpose::Request, &[&round.to_be_bytes()]);
+    let derived = seed.mac(MacPurpose::Request, &[&round.to_be_bytes()]);
     let mut challenge = Challenge::default();
     challenge.copy_from_slice(&derived.as_bytes()[..CHALLENGE_BYTES]);
     challenge

@@ -20,5 +20,5 @@ mod secret;
 pub use exchange::{
     ANSWER_HEADER, Asker, BODY_HEADER, Denied, Exchange, RequestHead, SCHEME, Verifier, body_hash,
 };
-pub use mac::{Mac, MacKey, Purpose};
+pub use mac::{Mac, MacKey, MacPurpose};
 pub use secret::{ClusterSecret, SecretError, SecretNames};

@@ -16,7 +16,7 @@ const CONTEXT: &str = "headcount 2026-12-21 cluster secret to MAC key";
 
 /// What a code is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub enum MacPurpose {
     /// An announcement of a node.
     Announcement = 1,
     /// A request to a node.
@@ -57,7 +57,7 @@ impl MacKey {
     ///
     /// It is over the purpose (1 byte) and, for each part, its length (8 bytes, little-endian) and
     /// its bytes.
-    pub fn mac(&self, purpose: Purpose, parts: &[&[u8]]) -> Mac {
+    pub fn mac(&self, purpose: MacPurpose, parts: &[&[u8]]) -> Mac {
         let length = parts.iter().map(|part| 8 + part.len()).sum::<usize>() + 1;
         // Many short updates take as long as the hashing, so a short message is gathered first.
         if length <= SHORT_MESSAGE_BYTES {
@@ -78,7 +78,7 @@ impl MacKey {
 }
 
 /// Passes the bytes that a code is over to `write`, in their order.
-fn write_message(purpose: Purpose, parts: &[&[u8]], mut write: impl FnMut(&[u8])) {
+fn write_message(purpose: MacPurpose, parts: &[&[u8]], mut write: impl FnMut(&[u8])) {
     write(&[purpose as u8]);
     for part in parts {
         write(&(part.len() as u64).to_le_bytes());
@@ -99,14 +99,14 @@ mod tests {
     #[test]
     fn a_code_is_for_one_key_one_purpose_and_one_division_of_the_message() {
         let [key, other] = ["0123456789abcdef", "0123456789abcdeg"].map(MacKey::of);
-        let code = key.mac(Purpose::Request, &[b"ab", b"c"]);
-        assert_eq!(code, key.mac(Purpose::Request, &[b"ab", b"c"]));
+        let code = key.mac(MacPurpose::Request, &[b"ab", b"c"]);
+        assert_eq!(code, key.mac(MacPurpose::Request, &[b"ab", b"c"]));
         for different in [
-            key.mac(Purpose::Answer, &[b"ab", b"c"]),
-            key.mac(Purpose::Request, &[b"a", b"bc"]),
-            key.mac(Purpose::Request, &[b"abc"]),
-            key.mac(Purpose::Request, &[b"ab", b"c", b""]),
-            other.mac(Purpose::Request, &[b"ab", b"c"]),
+            key.mac(MacPurpose::Answer, &[b"ab", b"c"]),
+            key.mac(MacPurpose::Request, &[b"a", b"bc"]),
+            key.mac(MacPurpose::Request, &[b"abc"]),
+            key.mac(MacPurpose::Request, &[b"ab", b"c", b""]),
+            other.mac(MacPurpose::Request, &[b"ab", b"c"]),
         ] {
             assert_ne!(code, different);
         }
@@ -118,7 +118,7 @@ mod tests {
     /// Nodes of different releases must agree.
     #[test]
     fn a_code_never_changes() {
-        let code = MacKey::of("0123456789abcdef").mac(Purpose::Name, &[b"headcount"]);
+        let code = MacKey::of("0123456789abcdef").mac(MacPurpose::Name, &[b"headcount"]);
         let text = data_encoding::HEXLOWER.encode(&code.as_bytes()[..8]);
         assert_eq!(text, "9e8091062dda8084");
     }
@@ -129,10 +129,10 @@ mod tests {
         for length in SHORT_MESSAGE_BYTES - 20..SHORT_MESSAGE_BYTES + 3 {
             let body = vec![7; length];
             let mut hasher = blake3::Hasher::new_keyed(&key.0);
-            hasher.update(&[Purpose::Answer as u8]);
+            hasher.update(&[MacPurpose::Answer as u8]);
             hasher.update(&1_u64.to_le_bytes()).update(b"a");
             hasher.update(&(length as u64).to_le_bytes()).update(&body);
-            let code = key.mac(Purpose::Answer, &[b"a", &body]);
+            let code = key.mac(MacPurpose::Answer, &[b"a", &body]);
             assert_eq!(code.as_bytes(), hasher.finalize().as_bytes(), "{length}");
         }
     }

@@ -10,7 +10,7 @@ use data_encoding::HEXLOWER;
 use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
 
-use crate::{Mac, MacKey, Purpose};
+use crate::{Mac, MacKey, MacPurpose};
 
 /// Bytes in the name of a secret: few, so that it serves to tell two secrets apart and nothing
 /// else.
@@ -112,7 +112,7 @@ impl ClusterSecret {
     }
 
     /// Whether `given` is the code of this message by a key that is accepted.
-    pub fn has_signed(&self, purpose: Purpose, message: &[&[u8]], given: &Mac) -> bool {
+    pub fn has_signed(&self, purpose: MacPurpose, message: &[&[u8]], given: &Mac) -> bool {
         self.key_by(|key| key.mac(purpose, message) == *given)
             .is_some()
     }
@@ -122,7 +122,7 @@ impl ClusterSecret {
         let accepted = self.0.accepted.read();
         let retired = self.0.retired.lock();
         let name = |key: &MacKey| {
-            let code = key.mac(Purpose::Name, &[scope.as_bytes()]);
+            let code = key.mac(MacPurpose::Name, &[scope.as_bytes()]);
             HEXLOWER.encode(&code.as_bytes()[..NAME_BYTES])
         };
         SecretNames {

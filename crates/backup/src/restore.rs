@@ -18,7 +18,7 @@ use headcount_data_dir::partition_dirs::{
     is_used, local_dirs, partitioning_of, refuse_file, whole_of,
 };
 use headcount_data_dir::repair::verify;
-use headcount_data_dir::repartition::{Source, open_sources};
+use headcount_data_dir::repartition::{SourceStore, open_sources};
 use headcount_data_dir::replica_dirs::own_replicas;
 use headcount_data_dir::stored_scheme;
 use headcount_data_dir::stores::options;
@@ -64,7 +64,7 @@ enum Content<'a> {
     Dir(PathBuf),
     /// The name of a file or a pipe, and its content.
     Stream(PathBuf, Chunks<'a>),
-    Stopped(Source),
+    Stopped(SourceStore),
 }
 
 /// What one store is made from.
@@ -398,7 +398,7 @@ fn blame_backup(backup: &Path, error: BackupError) -> CopyError {
 
 /// Copies a store of a stopped service.
 fn copy(
-    from: &Source,
+    from: &SourceStore,
     label: BackupLabel,
     to: &Piece,
     memory_bytes: usize,
@@ -444,7 +444,7 @@ fn recount(dir: &Path, memory_bytes: usize) -> Result<Recount, CopyError> {
 
 /// A name that, with the key count, identifies a stopped store's state. Once keys have been taken
 /// back, the count can fall, so the name must depend on the keys themselves.
-fn name_of(source: &Source) -> Result<String, StoreError> {
+fn name_of(source: &SourceStore) -> Result<String, StoreError> {
     let cluster = source.dir.identity().cluster;
     if !source.reader.has_taken_back() {
         return Ok(cluster.to_string());
@@ -458,11 +458,11 @@ fn name_of(source: &Source) -> Result<String, StoreError> {
     })
 }
 
-fn of_stopped(sources: Vec<Source>) -> Vec<Result<Input<'static>, CopyError>> {
+fn of_stopped(sources: Vec<SourceStore>) -> Vec<Result<Input<'static>, CopyError>> {
     let stopped_at_ms = last_written_ms(&Vec::from_iter(
         sources.iter().map(|source| source.path.clone()),
     ));
-    let input = |source: Source| {
+    let input = |source: SourceStore| {
         let mut origin = as_history(&source.path, stopped_at_ms)?;
         let keys = source.reader.committed().keys();
         if let Some(restored) = &mut origin.restored {

@@ -24,16 +24,16 @@ use tokio::sync::Semaphore;
 use crate::bill::accounts::{self, Account, Accounts, Balances};
 use crate::checks::omissions::Omissions;
 use crate::checks::{meter_checks, neighbours, unbilled};
-use crate::compare::run::{Outcome, Run, Tenant};
-use crate::compare::survey::{Survey, Task};
+use crate::compare::run::{ComparisonOutcome, ComparisonRun, Tenant};
+use crate::compare::survey::{DigestSurvey, Task};
 use crate::error::{At, Error, LOSSES_MAX, NO_BILLED_METER};
 use crate::folder::{self, Closing, Unfinished};
-use crate::format::manifest::Manifest;
-use crate::names::Names;
-use crate::reads::{self, PARALLEL_MAX, Question};
+use crate::format::manifest::ClosingManifest;
+use crate::names::ClosingNames;
+use crate::reads::{self, MeasureQuestion, PARALLEL_MAX};
 use crate::schedule::expiry;
 use crate::schedule::periods::Periods;
-use crate::schedule::plan::{Plan, Request};
+use crate::schedule::plan::{ClosingPlan, Request};
 
 /// How many tenants may be buffered while an earlier, large tenant is still being closed.
 const AHEAD_MAX: usize = 64;
@@ -42,7 +42,7 @@ const RESTARTS_MAX: usize = 3;
 
 /// The options of [`close`].
 #[derive(Debug, Clone, Default)]
-pub struct Options {
+pub struct CloseOptions {
     /// The folder of the books.
     pub folder: PathBuf,
     /// What to close.
@@ -57,7 +57,7 @@ pub struct Options {
 
 /// A progress report or warning from a run.
 #[derive(Debug, Clone, Copy)]
-pub enum Event<'a> {
+pub enum ClosingEvent<'a> {
     /// Describes the current stage.
     Stage(&'a str),
     /// This many more entries have been read.
@@ -66,14 +66,14 @@ pub enum Event<'a> {
     Warning(&'a str),
 }
 
-type OnEvent = Arc<dyn Fn(Event<'_>) + Send + Sync>;
+type OnEvent = Arc<dyn Fn(ClosingEvent<'_>) + Send + Sync>;
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let ended = tokio::task::spawn_blocking(work).await;
     ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
-fn plan(options: &Options) -> Result<(Vec<Closing>, Plan), Error> {
+fn plan(options: &CloseOptions) -> Result<(Vec<Closing>, ClosingPlan), Error> {
     let closings = folder::read(&options.folder)?;
     let manifests = Vec::from_iter(closings.iter().map(|closing| &closing.manifest));
     let plan = options.request.plan(&manifests, Timestamp::now());
@@ -86,18 +86,18 @@ fn plan(options: &Options) -> Result<(Vec<Closing>, Plan), Error> {
 /// [`Error`]. Nothing is closed then.
 pub async fn close(
     service: &ServiceClient,
-    options: &Options,
-    on_event: impl Fn(Event<'_>) + Send + Sync + 'static,
+    options: &CloseOptions,
+    on_event: impl Fn(ClosingEvent<'_>) + Send + Sync + 'static,
 ) -> Result<Closing, Error> {
     let on_event: OnEvent = Arc::new(on_event);
     let (mut closings, mut planned) = plan(options)?;
     let mut _lock = None;
-    if matches!(planned, Plan::New(_)) && !options.dry_run {
+    if matches!(planned, ClosingPlan::New(_)) && !options.dry_run {
         _lock = Some(folder::lock(&options.folder)?);
         // Another run may have finished before the lock was taken.
         (closings, planned) = plan(options)?;
     }
-    on_event(Event::Stage("checking the books"));
+    on_event(ClosingEvent::Stage("checking the books"));
     let last = closings.last().map(|closing| closing.manifest.clone());
     let verified = stream::iter(closings).map(|closing| {
         let is_final = last
@@ -107,16 +107,18 @@ pub async fn close(
     });
     let mut closings: Vec<_> = verified.buffered(PARALLEL_MAX).try_collect().await?;
     let previous = match planned {
-        Plan::New(_) => last,
-        Plan::Repeat(number) => closings[..number].last().map(|it| it.manifest.clone()),
+        ClosingPlan::New(_) => last,
+        ClosingPlan::Repeat(number) => closings[..number].last().map(|it| it.manifest.clone()),
     };
     let mut closing = match planned {
-        Plan::New(manifest) => close_new(options, service, closings, *manifest, &on_event).await?,
-        Plan::Repeat(number) => {
+        ClosingPlan::New(manifest) => {
+            close_new(options, service, closings, *manifest, &on_event).await?
+        }
+        ClosingPlan::Repeat(number) => {
             if options.recheck || options.refund_missing {
                 let why = "this period is closed already, so --recheck and --refund-missing change \
                            nothing";
-                on_event(Event::Warning(why));
+                on_event(ClosingEvent::Warning(why));
             }
             closings.swap_remove(number)
         }
@@ -134,18 +136,18 @@ pub async fn close(
 /// Reads the service's digests and meters, and refuses to miss usage or to bill it twice.
 async fn survey(
     service: &ServiceClient,
-    new: &Manifest,
+    new: &ClosingManifest,
     periods: &Periods,
-    options: &Options,
+    options: &CloseOptions,
     horizon: Option<Timestamp>,
     on_event: &OnEvent,
-) -> Result<(Survey, Names), Error> {
+) -> Result<(DigestSurvey, ClosingNames), Error> {
     let overlaps = neighbours::check(&options.folder, new, periods.open())?;
-    on_event(Event::Stage("comparing digests"));
-    let survey = Survey::read(service, &new.tenants, periods).await?;
+    on_event(ClosingEvent::Stage("comparing digests"));
+    let survey = DigestSurvey::read(service, &new.tenants, periods).await?;
     // The survey has shown that the key may read at all.
     if let Some(meter) = periods.meters().next() {
-        let question = Question {
+        let question = MeasureQuestion {
             meter,
             measure: Aggregate::Count,
             span: [&new.period.from, &new.period.to],
@@ -153,7 +155,7 @@ async fn survey(
         reads::check_key(service, &new.tenants, question).await?;
     }
     let since = horizon.unwrap_or(Timestamp::UNIX_EPOCH);
-    let mut names = Names::read(service, &new.tenants, since).await?;
+    let mut names = ClosingNames::read(service, &new.tenants, since).await?;
     unbilled::divide_if_crowded(service, new, &mut names).await?;
     for meter in periods.meters() {
         names.confirm(service, meter).await?;
@@ -162,14 +164,14 @@ async fn survey(
     unbilled::check(service, new, periods, &names).await?;
     meter_checks::check_dimensions(service, new, &names).await?;
     for warning in doubts.iter().chain(&overlaps) {
-        on_event(Event::Warning(warning));
+        on_event(ClosingEvent::Warning(warning));
     }
     Ok((survey, names))
 }
 
 /// If the service has none of the billed meters, returns the tenants whose usage it should have.
 /// Only final periods matter: missing usage of an open period is a loss, or gets refunded.
-fn vanished(names: &Names, periods: &Periods, balances: &Balances) -> BTreeSet<String> {
+fn vanished(names: &ClosingNames, periods: &Periods, balances: &Balances) -> BTreeSet<String> {
     if periods.meters().any(|meter| names.has_meter(meter)) {
         return BTreeSet::new();
     }
@@ -181,7 +183,7 @@ fn vanished(names: &Names, periods: &Periods, balances: &Balances) -> BTreeSet<S
 
 /// Collects the outcomes of the tenants.
 struct Collector<'a> {
-    manifest: Manifest,
+    manifest: ClosingManifest,
     unfinished: Unfinished,
     /// Whether a period that is read becomes final, so that no later closing can complete it.
     is_last_read: bool,
@@ -196,17 +198,17 @@ struct Collector<'a> {
 impl Collector<'_> {
     fn report_progress(&self) {
         let stage = format!("{} to go", counted(self.tenants_left, "tenant"));
-        (self.on_event)(Event::Stage(&stage));
+        (self.on_event)(ClosingEvent::Stage(&stage));
     }
 
-    fn add(&mut self, tenant: String, outcome: Outcome) -> Result<(), Error> {
+    fn add(&mut self, tenant: String, outcome: ComparisonOutcome) -> Result<(), Error> {
         self.tenants_left -= 1;
         self.report_progress();
         match outcome {
-            Outcome::Drafted { is_busy: true, .. } if self.is_last_read => {
+            ComparisonOutcome::Drafted { is_busy: true, .. } if self.is_last_read => {
                 return Err(Error::Busy(tenant));
             }
-            Outcome::Drafted {
+            ComparisonOutcome::Drafted {
                 draft,
                 is_busy,
                 has_losses,
@@ -215,7 +217,7 @@ impl Collector<'_> {
                 self.omissions.add_draft(&tenant, &draft);
                 self.unfinished.add(*draft)?;
                 if has_unbilled {
-                    (self.on_event)(Event::Warning(&format!(
+                    (self.on_event)(ClosingEvent::Warning(&format!(
                         "the tenant {tenant:?} was reopened, and has usage in the periods that \
                          its erasure made final. Readings that were not billed before the erasure \
                          stay unbilled; a second folder can close a period that was missed"
@@ -226,13 +228,13 @@ impl Collector<'_> {
                     .extend(has_losses.then(|| tenant.clone()));
                 self.manifest.busy.extend(is_busy.then_some(tenant));
             }
-            Outcome::Erased => {
+            ComparisonOutcome::Erased => {
                 self.omissions.forget(&tenant);
                 self.vanished.remove(&tenant);
                 self.manifest.erased.push(tenant);
             }
-            Outcome::Lost(remedies) => self.losses.extend(remedies),
-            Outcome::Stopped => {}
+            ComparisonOutcome::Lost(remedies) => self.losses.extend(remedies),
+            ComparisonOutcome::Stopped => {}
         }
         if self.losses.len() >= LOSSES_MAX {
             return Err(Error::Lost(std::mem::take(&mut self.losses)));
@@ -247,10 +249,12 @@ impl Collector<'_> {
             if !refund_missing {
                 return Err(Error::NoBilledMeter);
             }
-            (self.on_event)(Event::Warning(&format!("{NO_BILLED_METER}; check --url")));
+            (self.on_event)(ClosingEvent::Warning(&format!(
+                "{NO_BILLED_METER}; check --url"
+            )));
         }
         for warning in self.omissions.warnings() {
-            (self.on_event)(Event::Warning(&warning));
+            (self.on_event)(ClosingEvent::Warning(&warning));
         }
         self.unfinished.finish(self.manifest)
     }
@@ -258,10 +262,10 @@ impl Collector<'_> {
 
 /// Writes a new closing, and starts again if a period expires meanwhile.
 async fn close_new(
-    options: &Options,
+    options: &CloseOptions,
     service: &ServiceClient,
     closings: Vec<Closing>,
-    mut manifest: Manifest,
+    mut manifest: ClosingManifest,
     on_event: &OnEvent,
 ) -> Result<Closing, Error> {
     manifest.previous = closings.last().map(|closing| closing.hash.clone());
@@ -290,10 +294,10 @@ async fn close_new(
 }
 
 async fn close_once(
-    options: &Options,
+    options: &CloseOptions,
     service: &ServiceClient,
     closings: &Arc<[Closing]>,
-    manifest: Manifest,
+    manifest: ClosingManifest,
     horizon: Option<Timestamp>,
     on_event: &OnEvent,
 ) -> Result<Closing, Error> {
@@ -302,11 +306,11 @@ async fn close_once(
     if let Some(horizon) = horizon
         && let Some(warning) = expiry::skip_expired(&mut periods, &manifest, horizon)?
     {
-        on_event(Event::Warning(&warning));
+        on_event(ClosingEvent::Warning(&warning));
     }
     let folder = options.folder.as_path();
     let (survey, names) = survey(service, &manifest, &periods, options, horizon, on_event).await?;
-    on_event(Event::Stage("reading the books"));
+    on_event(ClosingEvent::Stage("reading the books"));
     let mut unfinished = Unfinished::begin((!options.dry_run).then_some(folder))?;
     let indexes = unfinished.earlier_indexes(closings)?;
     let scratch = unfinished.dir().to_owned();
@@ -337,7 +341,7 @@ async fn close_once(
         on_event,
     };
     let on_page = Arc::clone(on_event);
-    let run = Run {
+    let run = ComparisonRun {
         service: service.clone(),
         runtime: Handle::current(),
         periods,
@@ -345,7 +349,7 @@ async fn close_once(
         scratch,
         recheck: options.recheck,
         refund_missing: options.refund_missing,
-        on_page: Box::new(move |entries| on_page(Event::Listed(entries))),
+        on_page: Box::new(move |entries| on_page(ClosingEvent::Listed(entries))),
         is_stopped: AtomicBool::new(false),
     };
     close_tenants(Arc::new(run), accounts, tasks, &mut collector).await?;
@@ -355,7 +359,7 @@ async fn close_once(
 /// Closes the tenants and passes their outcomes to the collector in name order. Stops at the first
 /// error.
 async fn close_tenants(
-    run: Arc<Run>,
+    run: Arc<ComparisonRun>,
     mut accounts: Accounts,
     tasks: BTreeMap<String, Task>,
     collector: &mut Collector<'_>,

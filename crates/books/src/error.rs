@@ -9,7 +9,7 @@ use headcount_client::{ClientError, ReadError};
 use jiff::Timestamp;
 use thiserror::Error;
 
-use crate::format::manifest::Tenants;
+use crate::format::manifest::FolderTenants;
 
 /// The maximum number of losses in an error. The run stops there, because with a wrong URL every
 /// reading looks lost.
@@ -73,7 +73,7 @@ pub enum Error {
         "the key may read only some tenants, but these books are of {0}, so nothing was closed; \
          use a key that reads them all, or a folder with the key's --prefix or --tenant"
     )]
-    RestrictedKey(Tenants),
+    RestrictedKey(FolderTenants),
     /// A period that is closed, but not final, begins before the service's horizon.
     #[error(
         "readings before {horizon} have expired, but their periods are not final in these books, \

@@ -18,8 +18,8 @@ use crate::bill::draft::Draft;
 use crate::error::{At, Error};
 use crate::format::entries::Header;
 use crate::format::index;
-use crate::format::manifest::{Manifest, sha256};
-use crate::format::totals::{self, Total};
+use crate::format::manifest::{ClosingManifest, sha256};
+use crate::format::totals::{self, BilledTotal};
 
 pub(crate) const ENTRIES: &str = "entries.ndjson.gz";
 pub(crate) const TOTALS: &str = "totals.ndjson";
@@ -45,7 +45,7 @@ pub struct Closing {
     /// The closing's directory.
     pub dir: PathBuf,
     /// The content of `closing.json`.
-    pub manifest: Manifest,
+    pub manifest: ClosingManifest,
     /// In the result of [`crate::close()`]: the charges that the previous closing did not have.
     pub added: Vec<String>,
     /// The SHA-256 of `closing.json`.
@@ -79,7 +79,9 @@ impl Closing {
     ///
     /// # Errors
     /// If the file can't be read.
-    pub fn totals(&self) -> Result<impl Iterator<Item = Result<Total, Error>> + use<>, Error> {
+    pub fn totals(
+        &self,
+    ) -> Result<impl Iterator<Item = Result<BilledTotal, Error>> + use<>, Error> {
         let path = self.dir.join(TOTALS);
         Ok(totals::read(&path)
             .at(&path)?
@@ -104,7 +106,7 @@ impl Closing {
     fn open(dir: PathBuf, previous: Option<&Self>) -> Result<Self, Error> {
         let path = &dir.join(MANIFEST);
         let bytes = missing_is_damage(fs::read(path), path)?;
-        let manifest = Manifest::decode(&bytes).map_err(|why| Error::damaged(path, why))?;
+        let manifest = ClosingManifest::decode(&bytes).map_err(|why| Error::damaged(path, why))?;
         let name = manifest.period.name();
         let from = &manifest.period.from;
         if !dir.ends_with(&name) {
@@ -275,7 +277,7 @@ impl Unfinished {
         Ok(())
     }
 
-    pub(crate) fn finish(mut self, mut manifest: Manifest) -> Result<Closing, Error> {
+    pub(crate) fn finish(mut self, mut manifest: ClosingManifest) -> Result<Closing, Error> {
         let dir = &self.dir.path().to_owned();
         // End with an empty block, because an empty file is not valid gzip.
         let last = Header::default().block(&[]).at(dir)?;

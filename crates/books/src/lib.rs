@@ -21,20 +21,20 @@ mod reads;
 mod schedule;
 mod spool;
 
-pub use close::{Event, Options, close};
+pub use close::{CloseOptions, ClosingEvent, close};
 pub use error::Error;
 pub use folder::Closing;
 pub use format::charge::Charge;
-pub use format::manifest::{Manifest, Period, Tenants};
-pub use format::totals::{Total, escape_lookalikes};
+pub use format::manifest::{ClosingManifest, FolderTenants, Period};
+pub use format::totals::{BilledTotal, escape_lookalikes};
 pub use names::{NameList, confirm_names, divide_names};
 pub use schedule::plan::Request;
 
 /// Reads bytes as each format of a closing, for the fuzz target.
 #[doc(hidden)]
 pub fn fuzz(bytes: &[u8]) {
-    if let Ok(manifest) = Manifest::decode(bytes) {
-        assert_eq!(Manifest::decode(&manifest.encode()), Ok(manifest));
+    if let Ok(manifest) = ClosingManifest::decode(bytes) {
+        assert_eq!(ClosingManifest::decode(&manifest.encode()), Ok(manifest));
     }
     let decode = |json: &[u8]| format::line::Line::decode(&String::from_utf8_lossy(json));
     if let Ok(line) = decode(bytes) {
@@ -45,7 +45,7 @@ pub fn fuzz(bytes: &[u8]) {
         line.entry().encode_as_memo("t", &mut again);
         assert_eq!(decode(&again), Ok(line));
     }
-    if let Ok(record) = serde_json::from_slice::<format::index::Record>(bytes) {
+    if let Ok(record) = serde_json::from_slice::<format::index::StretchRecord>(bytes) {
         let mut again = Vec::new();
         let _ = record.write(&mut again);
         assert_eq!(serde_json::from_slice(&again).ok(), Some(record));

@@ -15,7 +15,7 @@ use headcount_client::{MeterNames, ReadError};
 use jiff::Timestamp;
 
 use crate::error::Error;
-use crate::format::manifest::Tenants;
+use crate::format::manifest::FolderTenants;
 use crate::reads::{self, END_OF_TIME, PARALLEL_MAX};
 
 /// The most lists that a division reads. Isolating one tenant among 10,000 takes about 50.
@@ -29,7 +29,7 @@ const OWNERS_MAX: usize = 20;
 #[derive(Debug)]
 pub struct NameList {
     /// The tenants.
-    pub tenants: Tenants,
+    pub tenants: FolderTenants,
     /// The names of the dimensions, by meter.
     pub meters: BTreeMap<String, BTreeSet<String>>,
     /// Whether the tenants may have further meters, and further dimensions in any meter.
@@ -38,7 +38,7 @@ pub struct NameList {
 
 impl NameList {
     /// Converts the service's answer.
-    pub(crate) fn new(tenants: Tenants, meters: Vec<MeterNames>, is_truncated: bool) -> Self {
+    pub(crate) fn new(tenants: FolderTenants, meters: Vec<MeterNames>, is_truncated: bool) -> Self {
         let entry = |names: MeterNames| (names.meter, BTreeSet::from_iter(names.dimensions));
         Self {
             tenants,
@@ -51,7 +51,7 @@ impl NameList {
     ///
     /// # Errors
     /// If the read fails.
-    pub async fn read(service: &ServiceClient, tenants: Tenants) -> Result<Self, Error> {
+    pub async fn read(service: &ServiceClient, tenants: FolderTenants) -> Result<Self, Error> {
         match reads::meter_names(service, &tenants).await {
             Ok(meters) => Ok(Self::new(tenants, meters, false)),
             Err(ReadError::Inexact(meters)) => Ok(Self::new(tenants, meters, true)),
@@ -72,9 +72,9 @@ impl NameList {
     /// Names the tenants of the first lists, for a message.
     pub fn owners(lists: &[&Self]) -> String {
         let owner = |list: &&Self| match &list.tenants {
-            Tenants::Tenant(name) => format!("the tenant {name:?}"),
-            Tenants::Prefix(prefix) if prefix.is_empty() => "the tenants".to_owned(),
-            Tenants::Prefix(prefix) => format!("the tenants that begin with {prefix:?}"),
+            FolderTenants::Tenant(name) => format!("the tenant {name:?}"),
+            FolderTenants::Prefix(prefix) if prefix.is_empty() => "the tenants".to_owned(),
+            FolderTenants::Prefix(prefix) => format!("the tenants that begin with {prefix:?}"),
         };
         let named = Vec::from_iter(lists.iter().take(OWNERS_MAX).map(owner)).join(", ");
         match lists.len().saturating_sub(OWNERS_MAX) {
@@ -87,7 +87,7 @@ impl NameList {
 /// Some adjacent tenants in the sorted list of all.
 #[derive(Debug, PartialEq, Eq)]
 struct Part {
-    tenants: Tenants,
+    tenants: FolderTenants,
     range: Range<usize>,
 }
 
@@ -104,9 +104,9 @@ fn parts(sorted: &[String], range: Range<usize>) -> Vec<Part> {
     let part = |group: &[String]| {
         let tenants = match (group, next(&group[0])) {
             ([name, _, ..], Some(character)) => {
-                Tenants::Prefix(name[..shared_bytes + character.len_utf8()].to_owned())
+                FolderTenants::Prefix(name[..shared_bytes + character.len_utf8()].to_owned())
             }
-            _ => Tenants::Tenant(group[0].clone()),
+            _ => FolderTenants::Tenant(group[0].clone()),
         };
         let range = start..start + group.len();
         start = range.end;
@@ -149,7 +149,7 @@ pub async fn divide_names(
     whole: NameList,
     excess: impl Fn(&NameList) -> usize,
 ) -> Result<Vec<NameList>, Error> {
-    let Tenants::Prefix(prefix) = &whole.tenants else {
+    let FolderTenants::Prefix(prefix) = &whole.tenants else {
         return Ok(vec![whole]);
     };
     let is_complete = !whole.is_truncated;
@@ -163,7 +163,7 @@ pub async fn divide_names(
     let mut done = Vec::new();
     let mut waiting = vec![(urgency(&whole), whole, 0..sorted.len())];
     while let Some(((is_truncated, over), list, range)) = waiting.pop() {
-        let is_due = (is_truncated || over > 0) && matches!(list.tenants, Tenants::Prefix(_));
+        let is_due = (is_truncated || over > 0) && matches!(list.tenants, FolderTenants::Prefix(_));
         let parts = parts(&sorted, range);
         if !is_due || names_left == 0 || !(1..=lists_left).contains(&parts.len()) {
             done.push(list);
@@ -220,17 +220,17 @@ pub async fn confirm_names(
 }
 
 /// The names of a closing's tenants.
-pub(crate) struct Names {
+pub(crate) struct ClosingNames {
     pub lists: Vec<NameList>,
     /// The earliest instant that has not expired.
     pub since: Timestamp,
 }
 
-impl Names {
+impl ClosingNames {
     /// Reads one list for all `tenants`.
     pub(crate) async fn read(
         service: &ServiceClient,
-        tenants: &Tenants,
+        tenants: &FolderTenants,
         since: Timestamp,
     ) -> Result<Self, Error> {
         let lists = vec![NameList::read(service, tenants.clone()).await?];
@@ -309,11 +309,11 @@ mod tests {
                 let mut covered = Vec::new();
                 for part in parts(&sorted, range.clone()) {
                     let is_selected =
-                        |name: &&String| part.tenants.overlap(&Tenants::Tenant((*name).clone()));
+                        |name: &&String| part.tenants.overlap(&FolderTenants::Tenant((*name).clone()));
                     let selected = sorted.iter().filter(is_selected);
                     prop_assert!(selected.eq(&sorted[part.range.clone()]));
                     covered.extend(part.range.clone());
-                    if matches!(part.tenants, Tenants::Prefix(_)) {
+                    if matches!(part.tenants, FolderTenants::Prefix(_)) {
                         prop_assert!(part.range.len() < range.len());
                         waiting.push(part.range);
                     }

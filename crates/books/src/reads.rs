@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use headcount_client::command::{MeterList, PageSize, Pages, ServiceClient};
+use headcount_client::command::{ListPages, MeterList, PageSize, ServiceClient};
 use headcount_client::{
     ClientError, MeterNames, MeterParams, MeterTenants, ReadError, ReadingLookup, ReadingsPage,
     ReadingsParams, TenantsParams, UsageParams,
@@ -14,7 +14,7 @@ use headcount_model::{Aggregate, Decimal, TENANT_CHARS_MAX};
 use jiff::Timestamp;
 
 use crate::error::Error;
-use crate::format::manifest::Tenants;
+use crate::format::manifest::FolderTenants;
 
 /// How many tenants or totals are read concurrently.
 pub(crate) const PARALLEL_MAX: usize = 4;
@@ -33,23 +33,23 @@ const IMPROBABLE_NAME: &str = "¤headcount-close";
 
 /// One measure of one meter between two instants.
 #[derive(Clone, Copy)]
-pub(crate) struct Question<'a> {
+pub(crate) struct MeasureQuestion<'a> {
     pub meter: &'a str,
     pub measure: Aggregate,
     pub span: [&'a str; 2],
 }
 
-impl Question<'_> {
+impl MeasureQuestion<'_> {
     /// The pages of the answer, with the groups of the dimension `by`.
     fn pages<'s>(
         self,
         service: &'s ServiceClient,
-        tenants: &Tenants,
+        tenants: &FolderTenants,
         by: Option<&str>,
-    ) -> Pages<'s, MeterList> {
+    ) -> ListPages<'s, MeterList> {
         let tenants = match tenants.clone() {
-            Tenants::Tenant(name) => MeterTenants::One(name),
-            Tenants::Prefix(prefix) => MeterTenants::All {
+            FolderTenants::Tenant(name) => MeterTenants::One(name),
+            FolderTenants::Prefix(prefix) => MeterTenants::All {
                 prefix,
                 at_least: None,
             },
@@ -100,14 +100,14 @@ pub(crate) async fn horizon(service: &ServiceClient) -> Result<Option<Timestamp>
 /// tenants that a key may not read, but a read of one such tenant is refused.
 pub(crate) async fn check_key(
     service: &ServiceClient,
-    tenants: &Tenants,
-    question: Question<'_>,
+    tenants: &FolderTenants,
+    question: MeasureQuestion<'_>,
 ) -> Result<(), Error> {
-    let Tenants::Prefix(prefix) = tenants else {
+    let FolderTenants::Prefix(prefix) = tenants else {
         return Ok(());
     };
     let name = prefix.chars().chain(IMPROBABLE_NAME.chars());
-    let tenant = Tenants::Tenant(name.take(TENANT_CHARS_MAX).collect());
+    let tenant = FolderTenants::Tenant(name.take(TENANT_CHARS_MAX).collect());
     match totals(service, &tenant, question, |_, _| {}).await {
         Err(Error::Service(ClientError::Refused { status: 403, .. })) => {
             Err(Error::RestrictedKey(tenants.clone()))
@@ -119,8 +119,8 @@ pub(crate) async fn check_key(
 /// Calls `each` with the total of a single tenant, or of every selected tenant with the meter.
 pub(crate) async fn totals(
     service: &ServiceClient,
-    tenants: &Tenants,
-    question: Question<'_>,
+    tenants: &FolderTenants,
+    question: MeasureQuestion<'_>,
     mut each: impl FnMut(String, Decimal),
 ) -> Result<(), Error> {
     let mut pages = question.pages(service, tenants, None);
@@ -144,12 +144,12 @@ pub(crate) async fn totals(
 /// Reads the tenants' meters and dimensions. A truncated list is inexact.
 pub(crate) async fn meter_names(
     service: &ServiceClient,
-    tenants: &Tenants,
+    tenants: &FolderTenants,
 ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
     let answered = service.retried(|| async {
         let read = match tenants {
-            Tenants::Tenant(name) => service.api.all_meters_of(name).await,
-            Tenants::Prefix(prefix) => service.api.all_meters(prefix).await,
+            FolderTenants::Tenant(name) => service.api.all_meters_of(name).await,
+            FolderTenants::Prefix(prefix) => service.api.all_meters(prefix).await,
         };
         match read {
             Err(ReadError::Request(error)) => Err(error),
@@ -177,12 +177,12 @@ pub(crate) async fn tenant_names(
 /// Whether any reading in `span` has the meter, and the dimension if there is one.
 pub(crate) async fn has(
     service: &ServiceClient,
-    tenants: &Tenants,
+    tenants: &FolderTenants,
     meter: &str,
     dimension: Option<&str>,
     span: [&str; 2],
 ) -> Result<bool, Error> {
-    let question = Question {
+    let question = MeasureQuestion {
         meter,
         measure: Aggregate::Count,
         span,

@@ -118,7 +118,7 @@ pub fn looks_like_ticks(text: &str, now: i64) -> bool {
 /// # Errors
 /// If it has another form, or no offset.
 pub fn parse_time(text: &str) -> Result<i64, TimeError> {
-    let written = Written::read(text)?;
+    let written = WrittenDate::read(text)?;
     let offset = written.offset.ok_or(TimeError::NoOffset)?;
     let instant = offset.to_timestamp(written.civil);
     instant
@@ -133,7 +133,7 @@ pub fn parse_time(text: &str) -> Result<i64, TimeError> {
 /// Those of `parse_time`, and [`TimeError::Early`] before 1970.
 pub fn parse_time_us(text: &str, zone: Option<&TimeZone>) -> Result<u64, TimeError> {
     // A number is no time here.
-    Written::read(text)?;
+    WrittenDate::read(text)?;
     let seconds = parse_instant_in(text, Numbers::Plain, zone)?;
     let seconds = u64::try_from(seconds).map_err(|_| TimeError::Early)?;
     let digits = fraction_of(text).bytes().chain([b'0'; 6]).take(6);
@@ -177,7 +177,7 @@ pub fn parse_instant_in(
 ) -> Result<i64, TimeError> {
     match (parse_instant(text, numbers), zone) {
         (Err(TimeError::NoOffset), Some(zone)) => {
-            let instant = zone.to_timestamp(Written::read(text)?.civil);
+            let instant = zone.to_timestamp(WrittenDate::read(text)?.civil);
             instant
                 .map(Timestamp::as_second)
                 .map_err(|_| TimeError::Late)
@@ -214,7 +214,7 @@ pub fn with_milliseconds(text: &str, seconds: i64) -> Result<i64, TimeError> {
     Ok(1_000 * seconds + milliseconds_of(fraction))
 }
 
-/// The digits after the seconds of a [`Written`] time.
+/// The digits after the seconds of a [`WrittenDate`] time.
 pub(crate) fn fraction_of(text: &str) -> &str {
     let start = text.bytes().position(|byte| matches!(byte, b'.' | b','));
     let rest = start.map_or("", |at| &text[at + 1..]);
@@ -231,13 +231,13 @@ pub(crate) fn milliseconds_of(fraction: &str) -> i64 {
 
 /// A date as it is written, with its time of day and offset if it has them.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Written {
+pub(crate) struct WrittenDate {
     /// In whole seconds.
     pub(crate) civil: DateTime,
     pub(crate) offset: Option<Offset>,
 }
 
-impl Written {
+impl WrittenDate {
     /// `jiff` would also take other forms of ISO 8601, in which a Unix time can pass for a date.
     pub(crate) fn read(text: &str) -> Result<Self, TimeError> {
         let mut rest = Rest(text.as_bytes());

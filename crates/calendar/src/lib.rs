@@ -12,6 +12,6 @@ pub use event_time::{
     Numbers, TimeError, event_quarter, looks_like_ticks, parse_instant, parse_instant_in,
     parse_instant_ms, parse_time, parse_time_us, parse_unix, with_milliseconds,
 };
-pub use schedule::{Asked, Resolution, Schedule, ScheduleError, Step};
+pub use schedule::{Asked, BucketStep, Resolution, Schedule, ScheduleError};
 pub use utc_time::UtcTime;
 pub use zone::{ZoneError, zone};

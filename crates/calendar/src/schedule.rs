@@ -13,7 +13,9 @@ use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Span, Timestamp};
 use thiserror::Error;
 
-use crate::event_time::{EARLIEST, TimeError, Written, fraction_of, milliseconds_of, parse_unix};
+use crate::event_time::{
+    EARLIEST, TimeError, WrittenDate, fraction_of, milliseconds_of, parse_unix,
+};
 use headcount_model::{BUCKETS_MAX, Period, QUARTER_SECONDS, Quarter};
 
 /// How long ago an end may be, and still mean the present: clocks differ, and requests are retried.
@@ -21,7 +23,7 @@ const ABOUT_NOW_SECONDS: i64 = 5 * 60;
 
 /// The length of a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub enum BucketStep {
     /// Fifteen minutes.
     Quarter,
     /// Sixty minutes.
@@ -36,7 +38,7 @@ pub enum Step {
     Year,
 }
 
-impl Step {
+impl BucketStep {
     /// All steps, ascending.
     pub const ALL: [Self; 6] = [
         Self::Quarter,
@@ -75,7 +77,7 @@ impl Step {
     }
 }
 
-impl FromStr for Step {
+impl FromStr for BucketStep {
     type Err = ScheduleError;
 
     fn from_str(text: &str) -> Result<Self, ScheduleError> {
@@ -155,7 +157,7 @@ pub struct Asked<'a> {
     /// Its end, which is excluded. By default, that of the present quarter-hour.
     pub to: Option<&'a str>,
     /// The length of its buckets. Without one, the period is one bucket.
-    pub step: Option<Step>,
+    pub step: Option<BucketStep>,
     /// The zone of its dates. Without one, dates follow the offset of `from`, if it has one, and
     /// boundaries are written in UTC.
     pub zone: Option<&'a TimeZone>,
@@ -186,7 +188,7 @@ pub struct Schedule {
     period: Period,
     warning: Option<&'static str>,
     /// What makes earlier boundaries. This zone may be another than that in which they are written.
-    steps: Option<(Moment, Step, TimeZone)>,
+    steps: Option<(Moment, BucketStep, TimeZone)>,
 }
 
 const LOCAL_MIDNIGHT: &str = "from looks like a local midnight that was turned into UTC, so later \
@@ -339,14 +341,17 @@ impl Schedule {
 
 /// The offset of `from` or `to`, if it is an instant.
 fn offset_of(text: &str) -> Option<Offset> {
-    match Written::read(&with_plus(text)) {
+    match WrittenDate::read(&with_plus(text)) {
         Ok(written) => written.offset,
         Err(_) => unix(text).map(|_| Offset::UTC),
     }
 }
 
 fn has_calendar_steps(asked: Asked<'_>) -> bool {
-    !matches!(asked.step, None | Some(Step::Quarter | Step::Hour))
+    !matches!(
+        asked.step,
+        None | Some(BucketStep::Quarter | BucketStep::Hour)
+    )
 }
 
 /// What suggests that a period without a zone needs one. Its `from` is in UTC.
@@ -362,7 +367,7 @@ fn doubt(asked: Asked<'_>, boundaries: &[Timestamp]) -> Option<&'static str> {
     let is_east = minutes >= 10 * 60;
     let begins_month =
         (is_west && from.day() == 1) || (is_east && from.day() == from.days_in_month());
-    let has_months = matches!(asked.step, Some(Step::Month | Step::Year));
+    let has_months = matches!(asked.step, Some(BucketStep::Month | BucketStep::Year));
     let to_later =
         (boundaries.last()?.as_second() - boundaries.first()?.as_second()) % (24 * 60 * 60);
     let crosses_change = minutes > 0
@@ -402,7 +407,7 @@ fn moment(
 ) -> Result<Moment, ScheduleError> {
     let late = |_| ScheduleError::Late(name);
     let of_instant = |instant| (instant, zone.to_datetime(instant));
-    let ((instant, civil), fraction) = match Written::read(&with_plus(text)) {
+    let ((instant, civil), fraction) = match WrittenDate::read(&with_plus(text)) {
         Ok(time) => {
             let whole = match time.offset {
                 Some(offset) => of_instant(offset.to_timestamp(time.civil).map_err(late)?),

@@ -8,7 +8,7 @@ use super::error::ClientError;
 use super::params::UsageParams;
 use super::public::PublicClient;
 use super::read_call::ReadCall;
-use super::route::Route;
+use super::route::TenantRoute;
 
 /// The ids whose earliest time ever is in one bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +65,6 @@ impl UsageParams {
         &self,
         tenant: &str,
     ) -> Result<ReadCall<TenantCohorts>, ClientError> {
-        Ok(ReadCall::json(Route::cohorts(tenant)?.target, self.query()).scanning())
+        Ok(ReadCall::json(TenantRoute::cohorts(tenant)?.target, self.query()).scanning())
     }
 }

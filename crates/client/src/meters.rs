@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::error::ClientError;
-use super::params::{MeterParams, Query};
+use super::params::{MeterParams, QueryPairs};
 use super::public::PublicClient;
 use super::read_call::ReadCall;
-use super::route::Route;
+use super::route::TenantRoute;
 
 /// A meter of a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,7 +110,10 @@ pub(super) struct Meters {
 
 impl Meters {
     pub(super) fn call(tenant: &str) -> Result<ReadCall<Self>, ClientError> {
-        Ok(ReadCall::json(Route::meters(tenant)?.target, Query::new()))
+        Ok(ReadCall::json(
+            TenantRoute::meters(tenant)?.target,
+            QueryPairs::new(),
+        ))
     }
 }
 
@@ -205,11 +208,11 @@ impl MeterParams {
     ) -> Result<ReadCall<MeterPage>, ClientError> {
         let mut query = self.page_query(cursor)?;
         let route = match tenants {
-            MeterTenants::One(tenant) => Route::meter(tenant, &self.meter)?,
+            MeterTenants::One(tenant) => TenantRoute::meter(tenant, &self.meter)?,
             MeterTenants::All { prefix, at_least } => {
                 query.push(("prefix", prefix.clone()));
                 query.extend(at_least.clone().map(|minimum| ("at_least", minimum)));
-                Route::meter_of_all(&self.meter)?
+                TenantRoute::meter_of_all(&self.meter)?
             }
         };
         let meter = self.meter.clone();

@@ -10,7 +10,7 @@ use super::reading::check_name;
 const PAGE_LIMIT_MAX: usize = 10_000;
 
 /// The parameters of a read. A name may repeat.
-pub(super) type Query = Vec<(&'static str, String)>;
+pub(super) type QueryPairs = Vec<(&'static str, String)>;
 
 /// Validates meter and dimension names. A comma or colon would change the query's meaning.
 fn check_names<'n>(mut names: impl Iterator<Item = &'n String>) -> Result<(), ClientError> {
@@ -18,13 +18,13 @@ fn check_names<'n>(mut names: impl Iterator<Item = &'n String>) -> Result<(), Cl
     checked.map_err(|detail| ClientError::refused(400, detail))
 }
 
-pub(super) fn where_params(filters: &[(String, String)]) -> Query {
+pub(super) fn where_params(filters: &[(String, String)]) -> QueryPairs {
     let param = |(name, text): &(String, String)| ("where", format!("{name}:{text}"));
     filters.iter().map(param).collect()
 }
 
 /// The parameters that have a value.
-fn given<const N: usize>(params: [(&'static str, Option<String>); N]) -> Query {
+fn given<const N: usize>(params: [(&'static str, Option<String>); N]) -> QueryPairs {
     let params = params.into_iter();
     params
         .filter_map(|(name, value)| Some((name, value?)))
@@ -108,7 +108,7 @@ impl UsageParams {
         self
     }
 
-    pub(super) fn query(&self) -> Query {
+    pub(super) fn query(&self) -> QueryPairs {
         given([
             ("from", Some(self.from.clone())),
             ("to", self.to.clone()),
@@ -193,7 +193,7 @@ impl MeterParams {
     }
 
     /// The parameters that pages, rankings and totals have in common.
-    pub(super) fn query(&self) -> Result<Query, ClientError> {
+    pub(super) fn query(&self) -> Result<QueryPairs, ClientError> {
         let filtered = self.filters.iter().map(|(name, _)| name);
         check_names(self.by.iter().chain([&self.meter]).chain(filtered))?;
         let implies_distinct = self.of.is_some() && self.period.measure.is_none();
@@ -209,7 +209,7 @@ impl MeterParams {
     }
 
     /// The parameters of the page at `cursor`.
-    pub(super) fn page_query(&self, cursor: Option<&str>) -> Result<Query, ClientError> {
+    pub(super) fn page_query(&self, cursor: Option<&str>) -> Result<QueryPairs, ClientError> {
         let limit = self.limit.unwrap_or(PAGE_LIMIT_MAX);
         let mut query = self.query()?;
         query.extend(given([
@@ -293,7 +293,7 @@ impl ReadingsParams {
         self
     }
 
-    pub(super) fn query(&self, cursor: Option<&str>) -> Result<Query, ClientError> {
+    pub(super) fn query(&self, cursor: Option<&str>) -> Result<QueryPairs, ClientError> {
         let dimensions = self.filters.iter().map(|(name, _)| name);
         check_names(self.meters.iter().chain(dimensions))?;
         let order = if self.descending { "desc" } else { "asc" };
@@ -356,7 +356,7 @@ impl TenantsParams {
         self
     }
 
-    pub(super) fn query(&self) -> Query {
+    pub(super) fn query(&self) -> QueryPairs {
         given([
             ("prefix", self.prefix.clone()),
             ("cursor", self.cursor.clone()),
@@ -399,8 +399,8 @@ impl CountsParams {
     }
 
     /// The parameters of the request for `some` of the tenants.
-    pub(super) fn query(&self, some: &[String]) -> Query {
-        let mut query = Query::from_iter(some.iter().map(|tenant| ("tenant", tenant.clone())));
+    pub(super) fn query(&self, some: &[String]) -> QueryPairs {
+        let mut query = QueryPairs::from_iter(some.iter().map(|tenant| ("tenant", tenant.clone())));
         query.extend(given([
             ("consistency", self.consistency.clone()),
             ("after", self.after.clone()),

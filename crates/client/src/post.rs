@@ -8,7 +8,7 @@ use reqwest::header::CONTENT_TYPE;
 use serde::{Deserialize, Serialize};
 
 use super::error::{ClientError, ItemError, TYPE_PREFIX, by_index, no_answer};
-use super::public::{Answer, PublicClient, endpoint};
+use super::public::{PublicClient, WholeResponse, endpoint};
 
 /// The types of 503 with which a coordinator accepts nothing.
 const REJECTIONS: [&str; 7] = [
@@ -232,7 +232,7 @@ impl PublicClient {
     }
 }
 
-pub(super) fn may_count(answer: &Answer) -> bool {
+pub(super) fn may_count(answer: &WholeResponse) -> bool {
     let problem: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let kind = problem["type"]
         .as_str()

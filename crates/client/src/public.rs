@@ -171,7 +171,7 @@ struct Health {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Row {
+pub(super) struct CountRow {
     pub(super) tenant: String,
     pub(super) count: u64,
     #[serde(default)]
@@ -179,8 +179,8 @@ pub(super) struct Row {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Counts {
-    pub counts: Vec<Row>,
+pub(super) struct CountsResponse {
+    pub counts: Vec<CountRow>,
     exact: bool,
     #[serde(default)]
     missing_partitions: Vec<u16>,
@@ -188,7 +188,7 @@ pub(super) struct Counts {
 
 impl CountsParams {
     /// The read of `some` of the tenants, which fit into one request.
-    pub(super) fn call(&self, some: &[String]) -> ReadCall<Counts> {
+    pub(super) fn call(&self, some: &[String]) -> ReadCall<CountsResponse> {
         ReadCall::json("counts", self.query(some))
     }
 }
@@ -315,14 +315,14 @@ impl PublicClient {
         answer.map_err(|error| no_answer(&error))?.decode()
     }
 
-    pub(super) async fn send(&self, request: RequestBuilder) -> reqwest::Result<Answer> {
+    pub(super) async fn send(&self, request: RequestBuilder) -> reqwest::Result<WholeResponse> {
         // Credentials in the URL take the header, and nginx answers a second one with a bare 400.
         let has_login = !self.base.username().is_empty() || self.base.password().is_some();
         let key = self.authorization.iter().filter(|_| !has_login);
         let request = key.fold(request, |request, key| request.header(AUTHORIZATION, key));
         let pending = self.addresses.begin_request();
         let response = request.send().await?;
-        let answer = Answer {
+        let answer = WholeResponse {
             path: response.url().path().to_owned(),
             status: response.status(),
             headers: response.headers().clone(),
@@ -428,7 +428,7 @@ pub(super) fn endpoint(base: &Url, path: &str) -> Result<Url, ClientError> {
 }
 
 /// A whole response.
-pub(super) struct Answer {
+pub(super) struct WholeResponse {
     path: String,
     pub status: StatusCode,
     pub headers: HeaderMap,
@@ -436,7 +436,7 @@ pub(super) struct Answer {
     adds_remedy: bool,
 }
 
-impl Answer {
+impl WholeResponse {
     /// The id of the service that has answered, unless it is malformed or absent.
     pub(super) fn service_id(&self) -> Option<&str> {
         const DIGITS: usize = 32;

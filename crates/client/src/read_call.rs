@@ -4,11 +4,11 @@
 use serde::de::DeserializeOwned;
 
 use crate::error::{ClientError, no_answer};
-use crate::params::Query;
-use crate::public::{Answer, PublicClient, endpoint};
+use crate::params::QueryPairs;
+use crate::public::{PublicClient, WholeResponse, endpoint};
 use crate::usage::USAGE_TIMEOUT;
 
-type Decode<T> = Box<dyn FnOnce(Answer) -> Result<T, ClientError> + Send + Sync>;
+type Decode<T> = Box<dyn FnOnce(WholeResponse) -> Result<T, ClientError> + Send + Sync>;
 
 /// A `GET` request whose response becomes a `T`.
 pub(crate) struct ReadCall<T> {
@@ -18,14 +18,14 @@ pub(crate) struct ReadCall<T> {
 
 pub(crate) struct ReadRequest {
     pub target: String,
-    pub query: Query,
+    pub query: QueryPairs,
     /// Whether the service may scan events or readings, which takes up to a minute.
     pub scans: bool,
 }
 
 impl<T: 'static> ReadCall<T> {
     /// A read whose response is the JSON of a `T`.
-    pub(crate) fn json(target: impl Into<String>, query: Query) -> Self
+    pub(crate) fn json(target: impl Into<String>, query: QueryPairs) -> Self
     where
         T: DeserializeOwned,
     {
@@ -34,8 +34,8 @@ impl<T: 'static> ReadCall<T> {
 
     pub(crate) fn new(
         target: impl Into<String>,
-        query: Query,
-        decode: impl FnOnce(Answer) -> Result<T, ClientError> + Send + Sync + 'static,
+        query: QueryPairs,
+        decode: impl FnOnce(WholeResponse) -> Result<T, ClientError> + Send + Sync + 'static,
     ) -> Self {
         let request = ReadRequest {
             target: target.into(),
@@ -67,7 +67,7 @@ impl PublicClient {
         (call.decode)(self.get(call.request).await?)
     }
 
-    async fn get(&self, request: ReadRequest) -> Result<Answer, ClientError> {
+    async fn get(&self, request: ReadRequest) -> Result<WholeResponse, ClientError> {
         let url = endpoint(&self.base, &request.target)?;
         let mut get = self.http.get(url).query(&request.query);
         if request.scans {

@@ -14,7 +14,7 @@ use super::meters::check_cursor_moves;
 use super::params::ReadingsParams;
 use super::public::PublicClient;
 use super::read_call::ReadCall;
-use super::route::Route;
+use super::route::TenantRoute;
 
 /// A version that counts. An id whose meters came in different versions has an entry for each.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,7 +147,7 @@ impl ReadingsParams {
         tenant: &str,
         cursor: Option<&str>,
     ) -> Result<ReadCall<ReadingsPage>, ClientError> {
-        let target = Route::readings(tenant)?.target;
+        let target = TenantRoute::readings(tenant)?.target;
         let query = self.query(cursor)?;
         let tenant = tenant.to_owned();
         let cursor = cursor.map(str::to_owned);

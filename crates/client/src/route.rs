@@ -7,12 +7,12 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use super::error::ClientError;
 
 /// The target of a request, relative to the address of a coordinator.
-pub(super) struct Route {
+pub(super) struct TenantRoute {
     pub target: String,
     pub is_by_query: bool,
 }
 
-impl Route {
+impl TenantRoute {
     pub(super) fn count(tenant: &str) -> Result<Self, ClientError> {
         let name = encoded(tenant)?;
         let by_path = format!("items/{name}/count");

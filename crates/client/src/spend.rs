@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use super::error::ClientError;
 use super::params::where_params;
-use super::public::Answer;
+use super::public::WholeResponse;
 use super::reading::{Reading, check_name};
 
 const LIMIT_EXCEEDED_TYPE: &str = "urn:headcount:problem:limit-exceeded";
@@ -179,7 +179,7 @@ struct Refusal {
     limits: Vec<LimitState>,
 }
 
-pub(super) enum Decision {
+pub(super) enum SpendResponse {
     Admitted(Admission),
     Refused(Vec<LimitState>),
 }
@@ -226,14 +226,17 @@ pub(super) fn encode(
     Ok(body.to_string().into())
 }
 
-pub(super) fn decode(answer: &Answer) -> Result<Decision, ClientError> {
+pub(super) fn decode(answer: &WholeResponse) -> Result<SpendResponse, ClientError> {
     if answer.status == StatusCode::PAYMENT_REQUIRED
         && let Ok(Refusal { kind, limits }) = serde_json::from_slice(&answer.body)
         && kind == LIMIT_EXCEEDED_TYPE
     {
-        return Ok(Decision::Refused(limits));
+        return Ok(SpendResponse::Refused(limits));
     }
-    answer.decode().map(Decision::Admitted).map_err(with_cause)
+    answer
+        .decode()
+        .map(SpendResponse::Admitted)
+        .map_err(with_cause)
 }
 
 /// Puts the cause of a rejection into the error's text.

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::error::ClientError;
 use super::public::{PublicClient, endpoint};
-use super::route::Route;
+use super::route::TenantRoute;
 
 /// Timeout of a reopening, which may rewrite a whole store.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
@@ -68,7 +68,7 @@ impl PublicClient {
     /// # Errors
     /// [`ClientError`].
     pub async fn preview_erasure(&self, tenant: &str) -> Result<ErasurePreview, ClientError> {
-        let url = endpoint(&self.base, &Route::erase(tenant)?.target)?;
+        let url = endpoint(&self.base, &TenantRoute::erase(tenant)?.target)?;
         self.ask(self.http.delete(url).query(&[("dry_run", true)]))
             .await
     }
@@ -78,7 +78,7 @@ impl PublicClient {
     /// # Errors
     /// [`ClientError`]. After a retryable one the tenant may be erased in part: repeat the call.
     pub async fn erase(&self, tenant: &str) -> Result<(), ClientError> {
-        let url = endpoint(&self.base, &Route::erase(tenant)?.target)?;
+        let url = endpoint(&self.base, &TenantRoute::erase(tenant)?.target)?;
         let Erased { erased } = self.ask(self.http.delete(url)).await?;
         if erased {
             Ok(())
@@ -93,7 +93,7 @@ impl PublicClient {
     /// # Errors
     /// [`ClientError`]; always in a cluster.
     pub async fn reopen(&self, tenant: &str) -> Result<bool, ClientError> {
-        let url = endpoint(&self.base, &Route::reopen(tenant)?.target)?;
+        let url = endpoint(&self.base, &TenantRoute::reopen(tenant)?.target)?;
         let Reopened { reopened } = self
             .ask(self.http.post(url).timeout(REOPEN_TIMEOUT))
             .await?;

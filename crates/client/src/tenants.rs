@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::error::ClientError;
 use super::params::TenantsParams;
-use super::public::{PublicClient, Row, TenantCount};
+use super::public::{CountRow, PublicClient, TenantCount};
 use super::read_call::ReadCall;
 
 /// A page of tenants.
@@ -24,7 +24,7 @@ pub struct TenantsPage {
 
 #[derive(Deserialize)]
 struct Listed {
-    tenants: Vec<Row>,
+    tenants: Vec<CountRow>,
     next_cursor: Option<String>,
     exact: bool,
     #[serde(default)]

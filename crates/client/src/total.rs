@@ -9,7 +9,7 @@ use super::meters::{MeterBucket, MeterGroup, MeterPage, MeterUsage, check_meter}
 use super::params::MeterParams;
 use super::public::PublicClient;
 use super::read_call::ReadCall;
-use super::route::Route;
+use super::route::TenantRoute;
 
 /// A meter of several tenants together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,7 +83,7 @@ impl MeterParams {
     pub(super) fn total_call(&self, prefix: &str) -> Result<ReadCall<MeterTotal>, ClientError> {
         let mut query = self.query()?;
         query.push(("prefix", prefix.to_owned()));
-        let target = Route::meter_of_all(&self.meter)?.target + "/total";
+        let target = TenantRoute::meter_of_all(&self.meter)?.target + "/total";
         let meter = self.meter.clone();
         let call = ReadCall::json(target, query).scanning();
         Ok(call.and_then(move |answer: TotalAnswer| {

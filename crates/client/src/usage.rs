@@ -7,10 +7,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::error::ClientError;
-use super::params::{Query, UsageParams};
+use super::params::{QueryPairs, UsageParams};
 use super::public::PublicClient;
 use super::read_call::ReadCall;
-use super::route::Route;
+use super::route::TenantRoute;
 use super::tenants::check_cursor;
 
 /// Timeout of a read of usage. A scan may take a minute, after the wait of any other read.
@@ -28,7 +28,7 @@ pub struct UsagePageRequest {
 }
 
 impl UsagePageRequest {
-    fn added_to(&self, mut query: Query) -> Query {
+    fn added_to(&self, mut query: QueryPairs) -> QueryPairs {
         query.extend(self.prefix.clone().map(|prefix| ("prefix", prefix)));
         query.extend(self.cursor.clone().map(|cursor| ("cursor", cursor)));
         query.extend(self.limit.map(|limit| ("limit", limit.to_string())));
@@ -135,7 +135,7 @@ impl PublicClient {
 
 impl UsageParams {
     pub(super) fn usage_call(&self, tenant: &str) -> Result<ReadCall<TenantUsage>, ClientError> {
-        Ok(ReadCall::json(Route::usage(tenant)?.target, self.query()).scanning())
+        Ok(ReadCall::json(TenantRoute::usage(tenant)?.target, self.query()).scanning())
     }
 
     pub(super) fn page_call(&self, page: &UsagePageRequest) -> ReadCall<UsagePage> {

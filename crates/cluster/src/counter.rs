@@ -17,7 +17,7 @@ use headcount_counter::{
 use headcount_log::StoreStatus;
 use headcount_log_amqp::{
     self as amqp, AmqpDeliveries, AmqpLog, AmqpOptions, AmqpRole, Announcement, BrokerHealth,
-    ConsumerStatus, Expected, Nodes, Presence, ServiceClaim,
+    ConsumerStatus, ExpectedBatches, Nodes, Presence, ServiceClaim,
 };
 use headcount_replication::{BarrierEpochs, CounterName, Origin};
 use headcount_runtime::supervisor::Task;
@@ -56,7 +56,7 @@ pub struct CounterNode<S: Store> {
     pub presence: Presence,
     pass_barriers: PassBarriers,
     peers: Peers,
-    expected: Expected,
+    expected: ExpectedBatches,
 }
 
 impl<S: Store> CounterNode<S> {
@@ -190,8 +190,8 @@ fn announce(
 }
 
 /// What a store lacks.
-fn expected(reader: impl StoreReader) -> Expected {
-    Expected::new(move |epoch, sequence| {
+fn expected(reader: impl StoreReader) -> ExpectedBatches {
+    ExpectedBatches::new(move |epoch, sequence| {
         let committed = reader.committed();
         let held = committed.position().get(epoch);
         sequence == 0 || held.is_some_and(|held| held.sequences.covers(sequence))
@@ -307,7 +307,7 @@ mod tests {
     fn a_commit_can_pass_while_an_announcement_looks_for_lacking_batches() {
         let store = Arc::new(Mutex::new(MemoryStore::default()));
         let (reader, mut amqp) = (store.lock().reader(), AmqpOptions::new(Vec::new()));
-        amqp.expected = Expected::new(move |_, _| {
+        amqp.expected = ExpectedBatches::new(move |_, _| {
             let store = Arc::clone(&store);
             let (done, committed) = mpsc::channel();
             std::thread::spawn(move || {

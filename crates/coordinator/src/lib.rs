@@ -43,13 +43,13 @@ pub use membership::members::{CounterInfo, Moving, ReportedState};
 pub use membership::neighbours::{Neighbour, SILENCE_MAX};
 pub use membership::queue_placement::QueuePlacement;
 pub use partitions::{CounterPurge, EraseError, PartitionedCoordinator};
-pub use read::shares::Lane;
-pub use read::{Consistency, Doubt, Hearing, Read, ReadError, ReadOptions};
+pub use read::shares::PermitLane;
+pub use read::{Consistency, Hearing, Read, ReadDoubt, ReadError, ReadOptions};
 pub use repair::losses::{Aftermath, StillIncomplete};
 pub use repair::sentinels::Sentinels;
 pub use repair::{AcceptLossError, MaintainOptions};
 pub use shutdown::Fatal;
-pub use write::{Receipt, WriteError};
+pub use write::{WriteError, WriteReceipt};
 
 /// Limits of a coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,7 +128,7 @@ impl Coordinator {
     }
 
     /// Why default reads are not exact at the moment, as far as this coordinator knows.
-    pub fn doubt(&self) -> Option<Doubt> {
+    pub fn doubt(&self) -> Option<ReadDoubt> {
         self.inner.reader.doubt()
     }
 
@@ -304,7 +304,7 @@ impl Coordinator {
     /// # Errors
     /// [`WriteError`] distinguishes a rejection, after which none of the items is counted, from an
     /// unknown outcome.
-    pub async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
+    pub async fn write(&self, items: GroupedItems) -> Result<WriteReceipt, WriteError> {
         let writer = &self.inner.writer;
         writer
             .write(Submitter::Unknown, items, writer.options.accept_timeout)

@@ -83,7 +83,7 @@ fn making(path: &Path) -> impl FnOnce(io::Error) -> RepartitionError {
 }
 
 /// One store of the old directory. No service can start on it while this lives.
-pub struct Source {
+pub struct SourceStore {
     /// The directory of the store.
     pub path: PathBuf,
     part: (Partition, Partitioning),
@@ -138,7 +138,7 @@ pub fn repartition(
 }
 
 /// Opens all stores of a stopped service, unless they may lack items.
-pub fn open_sources(data_dir: &Path) -> Result<Vec<Source>, RepartitionError> {
+pub fn open_sources(data_dir: &Path) -> Result<Vec<SourceStore>, RepartitionError> {
     refuse_part(data_dir)?;
     check_dir(data_dir)?;
     let mut sources = Vec::new();
@@ -152,7 +152,7 @@ pub fn open_sources(data_dir: &Path) -> Result<Vec<Source>, RepartitionError> {
         let is_whole = committed.complete() && committed.position().holes() == 0;
         refuse_if(!is_whole, &path, INCOMPLETE)?;
         refuse_finer(&path, &reader)?;
-        sources.push(Source {
+        sources.push(SourceStore {
             part: part_of(&path).unwrap_or((Partition(0), Partitioning::SINGLE)),
             path,
             reader,
@@ -164,7 +164,7 @@ pub fn open_sources(data_dir: &Path) -> Result<Vec<Source>, RepartitionError> {
 
 /// Writes the new stores into `to`, and reads them again.
 fn divide(
-    sources: &[Source],
+    sources: &[SourceStore],
     to: &Path,
     partitioning: Partitioning,
     memory_bytes: usize,
@@ -231,7 +231,7 @@ fn origin_after(old: &[(Identity, Option<Origin>)], dir: &Path) -> Result<Origin
 /// Adds each item to the open ingest of its new partition. A tenant that any source has erased is
 /// erased in all partitions, and likewise for expired readings. Returns what was added.
 fn copy_items(
-    sources: &[Source],
+    sources: &[SourceStore],
     stores: &mut [DiskStore],
     partitioning: Partitioning,
     progress: impl Fn(u64, u64),

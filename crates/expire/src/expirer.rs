@@ -10,9 +10,9 @@ use jiff::Timestamp;
 
 use crate::carry::carry;
 use crate::error::Error;
-use crate::expiry::{Expiry, instant};
-use crate::options::Options;
-use crate::plan::Plan;
+use crate::expiry::{HorizonRise, instant};
+use crate::options::ExpiryOptions;
+use crate::plan::ExpiryPlan;
 use crate::survey::survey;
 
 /// How often in a row a plan is read again because one of its requests had to be retried. The limit
@@ -24,7 +24,7 @@ pub struct Expirer<'a> {
     /// The service.
     pub service: &'a ServiceClient,
     /// What the user asks for.
-    pub options: &'a Options,
+    pub options: &'a ExpiryOptions,
     /// Gets a description of each stage that begins.
     pub on_stage: &'a dyn Fn(String),
 }
@@ -34,7 +34,7 @@ impl Expirer<'_> {
     ///
     /// # Errors
     /// A read fails or is not exact, or a balance can't be carried.
-    pub async fn plan(&self, before: &str, tz: Option<&str>) -> Result<Plan, Error> {
+    pub async fn plan(&self, before: &str, tz: Option<&str>) -> Result<ExpiryPlan, Error> {
         let preview = || self.service.api.preview_expiry(before, tz);
         let horizon = instant(&self.service.retried(preview).await?)?;
         self.read_plan(horizon).await
@@ -44,8 +44,8 @@ impl Expirer<'_> {
     ///
     /// # Errors
     /// As [`Self::plan`], or the new plan meets objections.
-    pub async fn reread(&self, plan: &mut Plan) -> Result<(), Error> {
-        let Options { force, carry, .. } = self.options;
+    pub async fn reread(&self, plan: &mut ExpiryPlan) -> Result<(), Error> {
+        let ExpiryOptions { force, carry, .. } = self.options;
         let depends_on_amounts = plan.rises() && !(*force && carry.is_empty());
         if !depends_on_amounts {
             plan.waits_before = self.service.waits();
@@ -63,7 +63,7 @@ impl Expirer<'_> {
     ///
     /// # Errors
     /// The horizon has not risen, or that is not acknowledged.
-    pub async fn carry_out(&self, plan: &mut Plan) -> Result<String, Error> {
+    pub async fn carry_out(&self, plan: &mut ExpiryPlan) -> Result<String, Error> {
         self.prepare(plan).await?;
         let horizon = plan.horizon.to_string();
         let mut retry = self.service.retry();
@@ -88,7 +88,7 @@ impl Expirer<'_> {
     }
 
     /// Carries the balances, and starts over if a request has waited since the plan was read.
-    async fn prepare(&self, plan: &mut Plan) -> Result<(), Error> {
+    async fn prepare(&self, plan: &mut ExpiryPlan) -> Result<(), Error> {
         let mut rereads = 0..REREADS_MAX;
         loop {
             let carried = carry(&self.expiry(plan), &plan.carried()).await;
@@ -100,7 +100,7 @@ impl Expirer<'_> {
         }
     }
 
-    async fn read_plan(&self, horizon: Timestamp) -> Result<Plan, Error> {
+    async fn read_plan(&self, horizon: Timestamp) -> Result<ExpiryPlan, Error> {
         let plan = self.read_amounts(horizon).await?;
         if let (Err(why), [_, ..]) = (&plan.meters, &self.options.carry[..]) {
             return Err(Error::Carry(format!(
@@ -110,9 +110,9 @@ impl Expirer<'_> {
         Ok(plan)
     }
 
-    async fn read_amounts(&self, horizon: Timestamp) -> Result<Plan, Error> {
+    async fn read_amounts(&self, horizon: Timestamp) -> Result<ExpiryPlan, Error> {
         let current = self.service.retried(|| self.service.api.horizon()).await;
-        let mut plan = Plan {
+        let mut plan = ExpiryPlan {
             horizon,
             current: None,
             allows_most: self.options.allow_most,
@@ -137,8 +137,8 @@ impl Expirer<'_> {
         Ok(plan)
     }
 
-    fn expiry(&self, plan: &Plan) -> Expiry<'_> {
-        Expiry {
+    fn expiry(&self, plan: &ExpiryPlan) -> HorizonRise<'_> {
+        HorizonRise {
             service: self.service,
             options: self.options,
             on_stage: self.on_stage,

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use headcount_client::command::{MeterList, PageSize, Pages, ReadingList, ServiceClient};
+use headcount_client::command::{ListPages, MeterList, PageSize, ReadingList, ServiceClient};
 use headcount_client::{
     ClientError, ListedReading, MeterPage, MeterParams, MeterTenants, ReadingsParams, UsageParams,
 };
@@ -13,7 +13,7 @@ use headcount_model::Decimal;
 use jiff::Timestamp;
 
 use crate::error::Error;
-use crate::options::Options;
+use crate::options::ExpiryOptions;
 
 const PAGE_TENANTS_MAX: usize = 1_000;
 /// Each page of a tenant's groups scans the whole period, so pages should be few.
@@ -23,7 +23,7 @@ pub(crate) const END_OF_TIME: Timestamp = Timestamp::constant(253_370_764_800, 0
 
 /// A meter that the expiry reads.
 #[derive(Default)]
-pub(crate) struct Meter {
+pub(crate) struct ExpiryMeter {
     pub name: String,
     /// May lack the dimensions that only the `crowded` tenants have, unless `--carry` names them.
     pub dimensions: BTreeSet<String>,
@@ -34,16 +34,16 @@ pub(crate) struct Meter {
 }
 
 /// A rise of the horizon from `start` to `horizon`.
-pub(crate) struct Expiry<'a> {
+pub(crate) struct HorizonRise<'a> {
     pub service: &'a ServiceClient,
-    pub options: &'a Options,
+    pub options: &'a ExpiryOptions,
     pub on_stage: &'a dyn Fn(String),
     /// The earliest instant that has not expired yet.
     pub start: Timestamp,
     pub horizon: Timestamp,
 }
 
-impl Expiry<'_> {
+impl HorizonRise<'_> {
     /// Fails if the service's horizon is no longer `start`.
     pub(crate) async fn check_horizon(&self) -> Result<(), Error> {
         let now = self.service.retried(|| self.service.api.horizon()).await?;
@@ -126,7 +126,7 @@ pub(crate) fn instant(text: &str) -> Result<Timestamp, ClientError> {
 }
 
 /// The pages of some selections of tenants, one selection after the other.
-pub(crate) struct ExactPages<'a>(VecDeque<Pages<'a, MeterList>>);
+pub(crate) struct ExactPages<'a>(VecDeque<ListPages<'a, MeterList>>);
 
 impl ExactPages<'_> {
     pub(crate) async fn next(&mut self) -> Result<Option<MeterPage>, Error> {

@@ -11,7 +11,7 @@ use headcount_model::{CARRY_DIMENSION, Decimal, is_mark, shell_flag};
 
 use crate::carry::Wallets;
 use crate::error::Error;
-use crate::expiry::{END_OF_TIME, ExactPages, Expiry, Meter, amount, params};
+use crate::expiry::{END_OF_TIME, ExactPages, ExpiryMeter, HorizonRise, amount, params};
 use crate::names::TENANT_DIMENSIONS_MAX;
 use crate::options::Carry;
 
@@ -34,8 +34,8 @@ pub struct Hidden {
 
 impl Hidden {
     pub(crate) async fn read(
-        expiry: &Expiry<'_>,
-        names: &Meter,
+        expiry: &HorizonRise<'_>,
+        names: &ExpiryMeter,
         wallets: Option<&Wallets>,
     ) -> Result<Self, Error> {
         let carried = wallets.filter(|wallets| wallets.is_requested);
@@ -114,7 +114,7 @@ impl Hidden {
 
 /// The reads of one meter.
 struct Search<'a> {
-    expiry: &'a Expiry<'a>,
+    expiry: &'a HorizonRise<'a>,
     meter: &'a str,
     owners: &'a [MeterTenants],
     /// The dimensions of the requested carry.
@@ -129,7 +129,7 @@ impl Search<'_> {
     }
 
     fn expiring(&self, measure: &str) -> MeterParams {
-        let Expiry { start, horizon, .. } = self.expiry;
+        let HorizonRise { start, horizon, .. } = self.expiry;
         params(self.meter, measure, *start, *horizon)
     }
 

@@ -20,5 +20,5 @@ pub use carry::{NamedBalance, Tally, Wallets};
 pub use error::Error;
 pub use expirer::Expirer;
 pub use hidden::{Credit, Hidden};
-pub use options::{Carry, Options};
-pub use plan::{Amounts, MeterSplit, Plan, amount_counts};
+pub use options::{Carry, ExpiryOptions};
+pub use plan::{ExpiringAmounts, ExpiryPlan, MeterSplit, amount_counts};

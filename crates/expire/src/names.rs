@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headcount_books::{NameList, Tenants, confirm_names, divide_names};
+use headcount_books::{FolderTenants, NameList, confirm_names, divide_names};
 use headcount_client::MeterTenants;
 
 use crate::error::Error;
-use crate::expiry::{Expiry, Meter, with_prefix};
+use crate::expiry::{ExpiryMeter, HorizonRise, with_prefix};
 use crate::options::Carry;
 
 /// A list with more names than this is divided by tenants.
@@ -20,14 +20,14 @@ const METERS_MAX: usize = 1_000;
 pub(crate) const TENANT_DIMENSIONS_MAX: usize = 100;
 
 pub(crate) struct Chosen {
-    pub meters: Vec<Meter>,
+    pub meters: Vec<ExpiryMeter>,
     /// Names the tenants that may have further meters.
     pub unchecked: Option<String>,
 }
 
 /// Returns `None` if the tenants with too many names can't be told from the others.
-pub(crate) async fn read(expiry: &Expiry<'_>) -> Result<Option<Chosen>, Error> {
-    let whole = NameList::read(expiry.service, Tenants::Prefix(String::new())).await?;
+pub(crate) async fn read(expiry: &HorizonRise<'_>) -> Result<Option<Chosen>, Error> {
+    let whole = NameList::read(expiry.service, FolderTenants::Prefix(String::new())).await?;
     let meters_max = if whole.is_truncated {
         METERS_MAX
     } else {
@@ -39,12 +39,12 @@ pub(crate) async fn read(expiry: &Expiry<'_>) -> Result<Option<Chosen>, Error> {
         vec![whole]
     };
     let is_mixed =
-        |list: &NameList| list.is_truncated && matches!(list.tenants, Tenants::Prefix(_));
+        |list: &NameList| list.is_truncated && matches!(list.tenants, FolderTenants::Prefix(_));
     Ok((!lists.iter().any(is_mixed)).then(|| choose(&lists, &expiry.options.carry, meters_max)))
 }
 
-async fn divide(expiry: &Expiry<'_>, whole: NameList) -> Result<Vec<NameList>, Error> {
-    let Expiry {
+async fn divide(expiry: &HorizonRise<'_>, whole: NameList) -> Result<Vec<NameList>, Error> {
+    let HorizonRise {
         service,
         options,
         start,
@@ -77,9 +77,9 @@ fn choose(lists: &[NameList], flags: &[Carry], meters_max: usize) -> Chosen {
         }
         unchecked.extend((!fits || list.is_truncated).then_some(list));
     }
-    let meter = |name: &String| Meter {
+    let meter = |name: &String| ExpiryMeter {
         name: name.clone(),
-        ..Meter::default()
+        ..ExpiryMeter::default()
     };
     let mut meters = BTreeMap::from_iter(names.into_iter().map(|name| (name, meter(name))));
     add_owners(&mut meters, &lists);
@@ -103,19 +103,19 @@ fn choose(lists: &[NameList], flags: &[Carry], meters_max: usize) -> Chosen {
 
 /// Confines each meter's reads to the lists that have the meter. A read passes every tenant that it
 /// selects, so otherwise tenants with meters of their own would take quadratic time.
-fn add_owners(meters: &mut BTreeMap<&String, Meter>, lists: &[&NameList]) {
+fn add_owners(meters: &mut BTreeMap<&String, ExpiryMeter>, lists: &[&NameList]) {
     // The tenant of a truncated list may have any meter. `METERS_MAX` then bounds the reads.
     if lists.iter().any(|list| list.is_truncated) {
         return;
     }
     let mut lists = lists.to_vec();
     lists.sort_by_key(|&list| match &list.tenants {
-        Tenants::Tenant(name) | Tenants::Prefix(name) => name,
+        FolderTenants::Tenant(name) | FolderTenants::Prefix(name) => name,
     });
     for list in &lists {
         let owner = match &list.tenants {
-            Tenants::Tenant(name) => MeterTenants::One(name.clone()),
-            Tenants::Prefix(prefix) => with_prefix(prefix),
+            FolderTenants::Tenant(name) => MeterTenants::One(name.clone()),
+            FolderTenants::Prefix(prefix) => with_prefix(prefix),
         };
         for name in list.meters.keys() {
             if let Some(meter) = meters.get_mut(name) {
@@ -131,11 +131,11 @@ fn add_owners(meters: &mut BTreeMap<&String, Meter>, lists: &[&NameList]) {
     }
 }
 
-fn add_dimensions(meter: &mut Meter, list: &NameList, flags: &[Carry]) {
+fn add_dimensions(meter: &mut ExpiryMeter, list: &NameList, flags: &[Carry]) {
     let listed = list.meters.get(&meter.name);
     let is_long = listed.is_some_and(|names| names.len() > TENANT_DIMENSIONS_MAX);
     match &list.tenants {
-        Tenants::Tenant(tenant) if list.is_truncated || is_long => {
+        FolderTenants::Tenant(tenant) if list.is_truncated || is_long => {
             meter.crowded.push(tenant.clone());
             let flags = flags.iter().filter(|flag| flag.meter == meter.name);
             let named = flags.flat_map(|flag| &flag.dimensions);

@@ -8,7 +8,7 @@ use std::fmt;
 use headcount_model::{CARRY_DIMENSION, DIMENSIONS_MAX, check_meter_name, shell_flag};
 
 /// The options of an expiry.
-pub struct Options {
+pub struct ExpiryOptions {
     /// The meters whose balances are carried.
     pub carry: Vec<Carry>,
     /// The meters whose negative sums are refunds, and may expire.

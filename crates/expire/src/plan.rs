@@ -10,7 +10,7 @@ use crate::hidden::Hidden;
 
 /// A meter's amounts in a period, over all tenants.
 #[derive(Default)]
-pub struct Amounts {
+pub struct ExpiringAmounts {
     /// How many there are.
     pub count: Decimal,
     /// What they add up to.
@@ -23,9 +23,9 @@ pub struct MeterSplit {
     /// The meter's name.
     pub meter: String,
     /// The amounts before the new horizon.
-    pub expiring: Amounts,
+    pub expiring: ExpiringAmounts,
     /// The amounts from the new horizon on.
-    pub staying: Amounts,
+    pub staying: ExpiringAmounts,
     /// The first tenants whose expiring or whole sum is negative, with that sum.
     pub balances: Vec<(String, Decimal)>,
     /// The number of further such tenants.
@@ -54,7 +54,7 @@ impl MeterSplit {
 }
 
 /// What an expiry would do.
-pub struct Plan {
+pub struct ExpiryPlan {
     /// The horizon after the expiry.
     pub horizon: Timestamp,
     /// The horizon now, if there is one and the key may read it.
@@ -68,7 +68,7 @@ pub struct Plan {
     pub unchecked: Option<String>,
 }
 
-impl Plan {
+impl ExpiryPlan {
     /// Whether any more readings expire.
     pub fn rises(&self) -> bool {
         Some(self.horizon) > self.current

@@ -10,22 +10,22 @@ use jiff::Timestamp;
 
 use crate::carry::{Wallets, check_flags};
 use crate::error::Error;
-use crate::expiry::{END_OF_TIME, Expiry, Meter, params};
+use crate::expiry::{END_OF_TIME, ExpiryMeter, HorizonRise, params};
 use crate::hidden::Hidden;
 use crate::names::{self, Chosen};
-use crate::plan::{Amounts, MeterSplit};
+use crate::plan::{ExpiringAmounts, MeterSplit};
 
 /// Meters that are read at once.
 const METERS_AT_ONCE_MAX: usize = 4;
 
-pub(crate) struct Survey {
+pub(crate) struct ExpirySurvey {
     pub splits: Vec<MeterSplit>,
     /// Names the tenants that may have further meters.
     pub unchecked: Option<String>,
 }
 
 /// Splits the meters at the new horizon. Returns `None` if the service can't list them.
-pub(crate) async fn survey(expiry: &Expiry<'_>) -> Result<Option<Survey>, Error> {
+pub(crate) async fn survey(expiry: &HorizonRise<'_>) -> Result<Option<ExpirySurvey>, Error> {
     let options = expiry.options;
     let Some(Chosen { meters, unchecked }) = names::read(expiry).await? else {
         return Ok(None);
@@ -40,10 +40,10 @@ pub(crate) async fn survey(expiry: &Expiry<'_>) -> Result<Option<Survey>, Error>
     let mut splits: Vec<_> = splits.buffered(METERS_AT_ONCE_MAX).try_collect().await?;
     // Until a purge, the service still names the meters of earlier expiries.
     splits.retain(|split| split.expiring.count + split.staying.count > Decimal::ZERO);
-    Ok(Some(Survey { splits, unchecked }))
+    Ok(Some(ExpirySurvey { splits, unchecked }))
 }
 
-async fn split(expiry: &Expiry<'_>, names: &Meter) -> Result<MeterSplit, Error> {
+async fn split(expiry: &HorizonRise<'_>, names: &ExpiryMeter) -> Result<MeterSplit, Error> {
     let meter = &names.name;
     let mut split = MeterSplit {
         meter: meter.clone(),
@@ -73,17 +73,17 @@ async fn split(expiry: &Expiry<'_>, names: &Meter) -> Result<MeterSplit, Error> 
 
 /// Reads a period of a meter, and passes each tenant's sum to `each_sum`.
 async fn amounts(
-    expiry: &Expiry<'_>,
-    meter: &Meter,
+    expiry: &HorizonRise<'_>,
+    meter: &ExpiryMeter,
     [from, to]: [Timestamp; 2],
     each_sum: impl FnMut(&str, Decimal),
-) -> Result<Amounts, Error> {
+) -> Result<ExpiringAmounts, Error> {
     let pages =
         |measure| expiry.pages_of(&meter.owners, params(&meter.name, measure, from, to), &[]);
     let count = pages("count").total(|_, _| {}).await?;
     if count == Decimal::ZERO {
-        return Ok(Amounts::default());
+        return Ok(ExpiringAmounts::default());
     }
     let sum = pages("sum").total(each_sum).await?;
-    Ok(Amounts { count, sum })
+    Ok(ExpiringAmounts { count, sum })
 }

@@ -67,9 +67,9 @@ pub(crate) struct Point {
 /// The last points, the oldest first.
 #[derive(Debug, Default, Serialize)]
 #[serde(transparent)]
-pub(crate) struct History(VecDeque<Point>);
+pub(crate) struct PointHistory(VecDeque<Point>);
 
-impl History {
+impl PointHistory {
     pub(crate) fn add(&mut self, point: Point) {
         if self.0.len() == POINTS_MAX {
             self.0.pop_front();
@@ -201,7 +201,7 @@ fn quantile_ms(buckets: &[(f64, f64)], part: f64) -> Option<f64> {
 pub(crate) struct Live {
     /// The last event; empty before the first one.
     pub event: watch::Sender<Bytes>,
-    pub history: Mutex<History>,
+    pub history: Mutex<PointHistory>,
 }
 
 impl Default for Live {
@@ -311,7 +311,7 @@ mod tests {
 
     #[test]
     fn an_hour_is_kept() {
-        let mut history = History::default();
+        let mut history = PointHistory::default();
         for time_ms in 0..2 * POINTS_MAX as u64 {
             history.add(Point {
                 time_ms,

@@ -32,13 +32,13 @@ pub(crate) enum Fast {
 
 /// The properties of a route that are needed before the router runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Route {
+pub(crate) struct RouteProperties {
     pub(crate) needed: Needed,
     pub(crate) fast: Option<Fast>,
 }
 
 /// The routes of one path.
-type Methods = Vec<(Method, Route)>;
+type Methods = Vec<(Method, RouteProperties)>;
 
 /// Routes whose handlers have the state `S`.
 #[derive(Clone)]
@@ -58,7 +58,7 @@ impl<S: Clone + Send + Sync + 'static> RouteTable<S> {
 
     /// Adds public routes. Their methods and paths come from the handlers' `#[utoipa::path]`.
     pub(crate) fn described(self, needed: Needed, routes: UtoipaMethodRouter<S>) -> Self {
-        self.add_described(Route { needed, fast: None }, routes)
+        self.add_described(RouteProperties { needed, fast: None }, routes)
     }
 
     /// Like [`Self::described`], for routes with different paths.
@@ -71,10 +71,10 @@ impl<S: Clone + Send + Sync + 'static> RouteTable<S> {
     /// Adds a public route that the fast path serves too.
     pub(crate) fn fast(self, needed: Needed, fast: Fast, route: UtoipaMethodRouter<S>) -> Self {
         let fast = Some(fast);
-        self.add_described(Route { needed, fast }, route)
+        self.add_described(RouteProperties { needed, fast }, route)
     }
 
-    fn add_described(mut self, route: Route, routes: UtoipaMethodRouter<S>) -> Self {
+    fn add_described(mut self, route: RouteProperties, routes: UtoipaMethodRouter<S>) -> Self {
         for (path, item) in &routes.1.paths {
             let operations = [
                 (Method::GET, &item.get),
@@ -120,7 +120,7 @@ impl<S: Clone + Send + Sync + 'static> RouteTable<S> {
 
     fn add(mut self, needed: Needed, method: Method, path: &str, to: MethodRouter<S>) -> Self {
         let known = self.paths.entry(path.to_owned()).or_default();
-        known.push((method, Route { needed, fast: None }));
+        known.push((method, RouteProperties { needed, fast: None }));
         self.router = self.router.route(path, to);
         self
     }
@@ -164,8 +164,8 @@ pub(crate) struct RouteIndex(matchit::Router<Methods>);
 
 impl RouteIndex {
     /// Returns the route, and the first parameter in its path, still percent-encoded.
-    pub(crate) fn find<'p>(&self, method: &Method, path: &'p str) -> (Route, &'p str) {
-        let only = |needed| (Route { needed, fast: None }, "");
+    pub(crate) fn find<'p>(&self, method: &Method, path: &'p str) -> (RouteProperties, &'p str) {
+        let only = |needed| (RouteProperties { needed, fast: None }, "");
         let found = self.0.at(path).ok();
         let route_of = |method: &Method| {
             let mut methods = found.as_ref()?.value.iter();

@@ -13,7 +13,7 @@ use crate::folder::check_number;
 use crate::path_columns::{LOGS, is_hidden};
 use crate::quote::shown;
 use crate::seekable::ReadAt;
-use crate::{Event, ReadError, Sink};
+use crate::{FileReadError, ReaderEvent, Sink};
 
 /// Member names, in lower case, that identify a workbook or another office document.
 const OF_DOCUMENTS: [&str; 4] = [
@@ -30,7 +30,7 @@ pub(crate) struct Archive<'f>(ZipArchive<ReadAt<'f>>);
 
 /// A file in an archive.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Member {
+pub(crate) struct ArchiveMember {
     /// Its folders, then its name.
     pub path: Vec<String>,
     index: usize,
@@ -44,7 +44,7 @@ pub(crate) fn begins(head: &[u8]) -> bool {
 }
 
 impl<'f> Archive<'f> {
-    pub(crate) fn open(file: &'f File) -> Result<Self, ReadError> {
+    pub(crate) fn open(file: &'f File) -> Result<Self, FileReadError> {
         let archive = ZipArchive::new(ReadAt::new(file, 0));
         archive.map(Self).map_err(unreadable)
     }
@@ -67,10 +67,10 @@ impl<'f> Archive<'f> {
     }
 
     /// The files sorted by name, except hidden files.
-    pub(crate) fn members(&mut self) -> Result<Vec<Member>, ReadError> {
+    pub(crate) fn members(&mut self) -> Result<Vec<ArchiveMember>, FileReadError> {
         if self.0.has_overlapping_entries().map_err(unreadable)? {
             let why = "its members overlap, as in a zip bomb; ask for another copy";
-            return Err(ReadError::File(why.to_owned()));
+            return Err(FileReadError::File(why.to_owned()));
         }
         let mut members = Vec::new();
         let mut logs = BTreeMap::new();
@@ -89,10 +89,10 @@ impl<'f> Archive<'f> {
                 logs.extend(log.map(|log| (path[..at].to_vec(), log)));
             } else if !name.ends_with(['/', '\\']) {
                 let log = None;
-                members.push(Member { path, index, log });
+                members.push(ArchiveMember { path, index, log });
             }
         }
-        for Member { path, log, .. } in &mut members {
+        for ArchiveMember { path, log, .. } in &mut members {
             *log = (0..path.len()).find_map(|depth| logs.get(&path[..depth]).copied());
         }
         members.sort();
@@ -100,7 +100,11 @@ impl<'f> Archive<'f> {
     }
 
     /// Unpacks a member to its end, where its checksum is compared.
-    pub(crate) fn check(&mut self, member: &Member, sink: Sink<'_>) -> Result<(), ReadError> {
+    pub(crate) fn check(
+        &mut self,
+        member: &ArchiveMember,
+        sink: Sink<'_>,
+    ) -> Result<(), FileReadError> {
         let mut bytes = self.bytes(member)?;
         loop {
             match std::io::copy(
@@ -108,9 +112,9 @@ impl<'f> Archive<'f> {
                 &mut std::io::sink(),
             ) {
                 Ok(0) => return Ok(()),
-                Ok(_) => sink(Event::Checking)?,
+                Ok(_) => sink(ReaderEvent::Checking)?,
                 Err(error) => {
-                    return Err(ReadError::File(format!(
+                    return Err(FileReadError::File(format!(
                         "it is damaged ({error}); check the archive with unzip -t"
                     )));
                 }
@@ -118,10 +122,10 @@ impl<'f> Archive<'f> {
         }
     }
 
-    pub(crate) fn bytes(&mut self, member: &Member) -> Result<impl Read, ReadError> {
+    pub(crate) fn bytes(&mut self, member: &ArchiveMember) -> Result<impl Read, FileReadError> {
         let bytes = self.0.by_index(member.index).map_err(unreadable)?;
         if bytes.is_symlink() {
-            Err(ReadError::File(format!(
+            Err(FileReadError::File(format!(
                 "{} is a link; unpack the archive first",
                 shown(member.path.join("/"))
             )))
@@ -131,8 +135,8 @@ impl<'f> Archive<'f> {
     }
 }
 
-fn unreadable(error: zip::result::ZipError) -> ReadError {
-    ReadError::File(format!(
+fn unreadable(error: zip::result::ZipError) -> FileReadError {
+    FileReadError::File(format!(
         "it can't be read as xlsx or zip ({error}); if it is complete, pipe it through unzip -p"
     ))
 }

@@ -4,9 +4,9 @@
 //! Invariant: a name such as `a,b` resolves first to a column with that whole name, then to a path
 //! column, and only then to the columns `a` and `b`.
 
-use crate::names::{Found, find, parts};
-use crate::options::Role;
-use crate::rows::Rows;
+use crate::names::{NamePosition, find, parts};
+use crate::options::ColumnRole;
+use crate::rows::RowValidator;
 
 /// The source of a value, or of one part of a composite value.
 #[derive(Debug, Clone)]
@@ -27,7 +27,7 @@ pub(crate) struct ColumnMap {
     /// For each of `cells`, the name given in the flags.
     pub names: Vec<String>,
     /// For each of `cells`, what the column is read for.
-    pub roles: Vec<Role>,
+    pub roles: Vec<ColumnRole>,
     /// Whether some value does not come from exactly one cell.
     pub is_assembled: bool,
 }
@@ -37,10 +37,10 @@ pub(crate) struct ColumnMap {
 pub(crate) fn names_of<'a>(
     index: usize,
     has: impl Fn(&str) -> bool,
-    rows: &Rows<'a>,
+    rows: &RowValidator<'a>,
 ) -> Vec<&'a str> {
     let wanted = rows.wanted[index];
-    let is_single = !matches!(rows.options.role(index), Role::Id | Role::Time);
+    let is_single = !matches!(rows.options.role(index), ColumnRole::Id | ColumnRole::Time);
     if index == 0 && rows.options.has_id_from_row() {
         Vec::new()
     } else if is_single || !wanted.contains(',') || has(wanted) || rows.path.has(wanted) {
@@ -54,37 +54,39 @@ pub(crate) fn names_of<'a>(
 pub(crate) fn is_among<'n>(
     names: impl Iterator<Item = &'n [u8]> + Clone,
     index: usize,
-    rows: &Rows<'_>,
+    rows: &RowValidator<'_>,
 ) -> bool {
-    let has = |name: &str| find(names.clone(), name) != Found::Nowhere;
+    let has = |name: &str| find(names.clone(), name) != NamePosition::Nowhere;
     let mut needed = names_of(index, has, rows).into_iter();
     needed.all(|name| has(name) || rows.path.has(name))
 }
 
 impl ColumnMap {
     /// The columns that are read for `role`.
-    pub(crate) fn cells_of(&self, role: Role) -> impl Iterator<Item = usize> {
+    pub(crate) fn cells_of(&self, role: ColumnRole) -> impl Iterator<Item = usize> {
         let cells = self.cells.iter().zip(&self.roles);
         cells.filter_map(move |(&at, &of)| (of == role).then_some(at))
     }
 
     /// Locates the wanted columns with `find`, or returns the name that it does not find.
     pub(crate) fn by<'a>(
-        find: impl Fn(&str) -> Found,
-        rows: &Rows<'a>,
-    ) -> Result<Self, (&'a str, Found)> {
+        find: impl Fn(&str) -> NamePosition,
+        rows: &RowValidator<'a>,
+    ) -> Result<Self, (&'a str, NamePosition)> {
         let mut map = Self::default();
         for index in 0..rows.wanted.len() {
             let mut value = Vec::new();
-            for name in names_of(index, |name| find(name) != Found::Nowhere, rows) {
+            for name in names_of(index, |name| find(name) != NamePosition::Nowhere, rows) {
                 value.push(match find(name) {
-                    Found::At(column) => {
+                    NamePosition::At(column) => {
                         map.cells.push(column);
                         map.names.push(name.to_owned());
                         map.roles.push(rows.options.role(index));
                         CellSource::Cell(map.cells.len() - 1)
                     }
-                    Found::Nowhere if rows.path.has(name) => CellSource::Path(name.to_owned()),
+                    NamePosition::Nowhere if rows.path.has(name) => {
+                        CellSource::Path(name.to_owned())
+                    }
                     found => return Err((name, found)),
                 });
             }

@@ -7,7 +7,7 @@ use std::io::{self, Read};
 
 use flate2::bufread::MultiGzDecoder;
 
-use crate::ReadError;
+use crate::FileReadError;
 use crate::buffer::Buffer;
 
 /// What libzstd says about a window of more than 128 MiB. Its binding passes on only the text.
@@ -39,12 +39,14 @@ impl Read for Explained<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         self.decoder.read(into).map_err(|error| {
             let name = self.name;
-            io::Error::other(match ReadError::from(error) {
-                ReadError::Io(error) if error.to_string() == WINDOW_TOO_LARGE => ReadError::File(
-                    "its zstd window needs too much memory; pipe it through zstd -dc --long=31"
-                        .to_owned(),
-                ),
-                ReadError::Io(error) => ReadError::File(format!(
+            io::Error::other(match FileReadError::from(error) {
+                FileReadError::Io(error) if error.to_string() == WINDOW_TOO_LARGE => {
+                    FileReadError::File(
+                        "its zstd window needs too much memory; pipe it through zstd -dc --long=31"
+                            .to_owned(),
+                    )
+                }
+                FileReadError::Io(error) => FileReadError::File(format!(
                     "the {name} data is cut off or damaged ({error}); check the file with {name} -t"
                 )),
                 ours => ours,

@@ -15,7 +15,7 @@ use crate::{ROW_BYTES_MAX, ReadingOptions, Shown, Suspect, TimeFault, Warning};
 
 /// One output of the reader. Lines count from 1; in Parquet and xlsx they are rows.
 #[derive(Debug)]
-pub enum Event<'a> {
+pub enum ReaderEvent<'a> {
     /// The following events belong to this archive member. The name starts with the archive's name.
     Member(&'a str),
     /// A cancellation point during a check of the input, which yields no rows.
@@ -40,7 +40,7 @@ pub enum Event<'a> {
         /// Where its row begins.
         line: u64,
         /// The reading.
-        reading: Reading<'a>,
+        reading: ImportedReading<'a>,
     },
     /// A row that is left out: by [`crate::Options::nulls`], or as a total or a footer.
     Null,
@@ -58,7 +58,7 @@ pub enum Event<'a> {
         /// The row's position in a JSON array, from 1: a line may hold many rows.
         element: Option<u64>,
         /// What is wrong.
-        problem: &'a Problem,
+        problem: &'a RowProblem,
     },
     /// A column's cells have settled its spelling.
     Decided {
@@ -125,7 +125,7 @@ pub enum Event<'a> {
 
 /// A valid reading.
 #[derive(Debug, Clone, Copy)]
-pub struct Reading<'a> {
+pub struct ImportedReading<'a> {
     /// Its id; with [`ReadingOptions::id_from_row`], the hash of its row.
     pub id: &'a str,
     /// Its tenant.
@@ -228,7 +228,7 @@ impl fmt::Display for Detected {
 
 /// Why a row is invalid. Unless noted, a leading `&str` names the field: `id`, `tenant` or `time`.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum Problem {
+pub enum RowProblem {
     /// The row exceeds `ROW_BYTES_MAX`.
     #[error("longer than {ROW_BYTES_MAX} bytes")]
     TooLong,
@@ -295,10 +295,10 @@ pub enum Problem {
         "{0}. The row {1} is no total either, because the rows with a time have another sum; \
          correct or remove it"
     )]
-    NoTotal(Box<Problem>, String),
+    NoTotal(Box<RowProblem>, String),
 }
 
-impl Problem {
+impl RowProblem {
     /// The message without what varies from row to row. The number of kinds is bounded.
     pub fn kind(&self) -> String {
         match self {
@@ -319,7 +319,7 @@ impl Problem {
 
 /// Why the rest of a file is not read.
 #[derive(Debug, Error)]
-pub enum ReadError {
+pub enum FileReadError {
     /// The caller has cancelled the read.
     #[error("the reading was stopped")]
     Stopped,
@@ -334,7 +334,7 @@ pub enum ReadError {
     Line(u64, String),
 }
 
-impl From<io::Error> for ReadError {
+impl From<io::Error> for FileReadError {
     fn from(error: io::Error) -> Self {
         error.downcast().unwrap_or_else(Self::Io)
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use walkdir::WalkDir;
 
-use crate::ReadError;
+use crate::FileReadError;
 use crate::path_columns::{LOGS, PathColumns, column, is_hidden};
 
 /// Maximum number of files in a folder or an archive. Their names are in memory.
@@ -16,7 +16,7 @@ pub(crate) const PARTS_MAX: usize = 1_000_000;
 
 /// A file of a folder.
 #[derive(Debug, Clone)]
-pub struct Part {
+pub struct FolderFile {
     /// Its path, which begins with the folder's.
     pub path: PathBuf,
     pub(crate) columns: PathColumns,
@@ -27,7 +27,7 @@ pub struct Part {
 ///
 /// # Errors
 /// The folder has no such file, a symlink loop, or an unreadable entry.
-pub fn parts(folder: &str) -> Result<Vec<Part>, ReadError> {
+pub fn parts(folder: &str) -> Result<Vec<FolderFile>, FileReadError> {
     let is_skipped = |path: &Path| {
         path.file_name()
             .is_some_and(|name| is_hidden(name.as_encoded_bytes()))
@@ -61,7 +61,7 @@ pub fn parts(folder: &str) -> Result<Vec<Part>, ReadError> {
             .ancestors()
             .find_map(|ancestor| logs.get(ancestor).copied());
         columns.log = log.or(outer_log);
-        parts.push(Part { path, columns });
+        parts.push(FolderFile { path, columns });
         if parts.len() > PARTS_MAX {
             break;
         }
@@ -92,13 +92,13 @@ fn with_cause(error: &walkdir::Error) -> String {
     }
 }
 
-fn refused(why: &dyn std::fmt::Display) -> ReadError {
-    ReadError::File(format!("{why}; move that away, or name the files to read"))
+fn refused(why: &dyn std::fmt::Display) -> FileReadError {
+    FileReadError::File(format!("{why}; move that away, or name the files to read"))
 }
 
 /// Checks the number of files in a folder or an archive.
-pub(crate) fn check_number(parts: usize) -> Result<(), ReadError> {
-    Err(ReadError::File(match parts {
+pub(crate) fn check_number(parts: usize) -> Result<(), FileReadError> {
+    Err(FileReadError::File(match parts {
         0 => "it has no files; names that begin with _ or . are skipped".to_owned(),
         1..=PARTS_MAX => return Ok(()),
         _ => format!("it has more than {PARTS_MAX} files; load them in several runs"),

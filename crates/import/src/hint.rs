@@ -10,9 +10,9 @@ use std::path::Path;
 use headcount_model::{shell_flag, shell_word};
 
 use crate::columns::{ColumnMap, is_among};
-use crate::names::{Found, find, is_named, parts};
+use crate::names::{NamePosition, find, is_named, parts};
 use crate::quote::{listed, shown};
-use crate::rows::Rows;
+use crate::rows::RowValidator;
 use crate::{Quotes, ReadingOptions, path_columns};
 
 /// The most arguments that a suggested command repeats.
@@ -64,16 +64,21 @@ fn means_id(name: &str, word: &str) -> bool {
 }
 
 /// Finds the wanted columns in a header, or returns advice on a missing or duplicate column.
-pub(crate) fn find_columns(names: &[String], rows: &Rows<'_>) -> Result<ColumnMap, String> {
+pub(crate) fn find_columns(names: &[String], rows: &RowValidator<'_>) -> Result<ColumnMap, String> {
     let found = ColumnMap::by(|name| find(names.iter().map(String::as_bytes), name), rows);
     found.map_err(|(name, found)| match found {
-        Found::Twice => format!("the header has the column {name} twice; rename one"),
+        NamePosition::Twice => format!("the header has the column {name} twice; rename one"),
         _ => missing("the header has no column", name, names, rows),
     })
 }
 
 /// The message about a column that is not among `names`.
-pub(crate) fn missing(opening: &str, wanted: &str, names: &[String], rows: &Rows<'_>) -> String {
+pub(crate) fn missing(
+    opening: &str,
+    wanted: &str,
+    names: &[String],
+    rows: &RowValidator<'_>,
+) -> String {
     missing_inside(opening, wanted, names, &[], rows)
 }
 
@@ -84,7 +89,7 @@ pub(crate) fn missing_inside(
     wanted: &str,
     names: &[String],
     around: &[String],
-    rows: &Rows<'_>,
+    rows: &RowValidator<'_>,
 ) -> String {
     let mut all = names.to_vec();
     all.extend(rows.path.names().map(str::to_owned));
@@ -134,7 +139,7 @@ pub(crate) fn missing_inside(
 }
 
 /// What else may help if the rows are readings.
-fn of_readings(wanted: &str, rows: &Rows<'_>) -> &'static str {
+fn of_readings(wanted: &str, rows: &RowValidator<'_>) -> &'static str {
     let is_json = matches!(rows.detected.format, "json" | "ndjson");
     match &rows.options.readings {
         Some(_) if wanted == rows.wanted[0] => {
@@ -189,7 +194,7 @@ fn columns_above(argument: &str, is_folder: bool) -> Vec<(String, &str)> {
 }
 
 /// The flags of the wanted columns. For a missing column, guesses a likely name from `names`.
-fn column_flags(names: &[String], rows: &Rows<'_>) -> Vec<(&'static str, String)> {
+fn column_flags(names: &[String], rows: &RowValidator<'_>) -> Vec<(&'static str, String)> {
     let options = rows.options;
     let wanted = options.wanted();
     let mut free: Vec<&String> = names.iter().filter(|name| !rows.is_wanted(name)).collect();
@@ -226,7 +231,7 @@ fn column_flags(names: &[String], rows: &Rows<'_>) -> Vec<(&'static str, String)
 }
 
 /// Builds a command with these column flags. It is a dry run, because the columns are guessed.
-fn command(file: &str, columns: &[(&str, String)], rows: &Rows<'_>) -> String {
+fn command(file: &str, columns: &[(&str, String)], rows: &RowValidator<'_>) -> String {
     let options = rows.options;
     let mut text = format!("headcount load {}", files(file, &rows.path.arguments));
     let mut add = |flag: &str, value: &str| {
@@ -241,7 +246,7 @@ fn command(file: &str, columns: &[(&str, String)], rows: &Rows<'_>) -> String {
     let time = options.time.as_ref();
     let given = [
         ("--tenant", options.tenant.as_deref()),
-        ("--format", options.format.map(crate::Format::name)),
+        ("--format", options.format.map(crate::FileFormat::name)),
         ("--delimiter", delimiter.as_deref()),
         (
             "--encoding",

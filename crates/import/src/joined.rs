@@ -6,14 +6,14 @@
 use std::borrow::Borrow;
 
 use crate::columns::{CellSource, ColumnMap};
-use crate::options::Role;
-use crate::rows::Rows;
+use crate::options::ColumnRole;
+use crate::rows::RowValidator;
 use crate::suspect::Suspect;
 use crate::time;
 use crate::value::{Value, stored_text};
-use crate::{Problem, ReadError};
+use crate::{FileReadError, RowProblem};
 
-impl Rows<'_> {
+impl RowValidator<'_> {
     /// Processes a table row. `cell` returns the value for an index of [`ColumnMap::cells`].
     #[inline]
     pub(crate) fn table_row<'v, V: Borrow<Value<'v>>>(
@@ -21,7 +21,7 @@ impl Rows<'_> {
         line: u64,
         places: &ColumnMap,
         cell: impl Fn(usize) -> V,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), FileReadError> {
         if !places.is_assembled {
             return self.row(line, cell);
         }
@@ -44,7 +44,7 @@ impl Rows<'_> {
         line: u64,
         index: usize,
         mut parts: Vec<Value<'v>>,
-    ) -> Result<Value<'v>, ReadError> {
+    ) -> Result<Value<'v>, FileReadError> {
         if parts.is_empty() {
             return Ok(std::mem::replace(&mut self.row_hash, Value::Missing));
         }
@@ -61,8 +61,8 @@ impl Rows<'_> {
         // A part such as `NULL` may mean that the row has no discount, and the others still tell.
         let is_lost = |part: &Value<'_>| {
             let text = part.filled().and_then(|bytes| str::from_utf8(bytes).ok());
-            let refused = text.and_then(|text| self.refuse_suspect(Role::Id, text).err());
-            matches!(refused, Some(Problem::Suspect(.., kind)) if kind != Suspect::Null)
+            let refused = text.and_then(|text| self.refuse_suspect(ColumnRole::Id, text).err());
+            matches!(refused, Some(RowProblem::Suspect(.., kind)) if kind != Suspect::Null)
         };
         if let Some(at) = parts.iter().position(is_lost) {
             return Ok(parts.swap_remove(at));

@@ -2,7 +2,7 @@
 //! decompression, decoding, the format's reader, the `survey` of spellings, then the checks of
 //! `rows`.
 //!
-//! Invariant: every row becomes exactly one [`Event`] (an item or a reading, a null or a problem).
+//! Invariant: every row becomes exactly one [`ReaderEvent`] (an item or a reading, a null or a problem).
 //! Valid rows come in order. Input that ends with an error never yields its unfinished last row.
 //! The memory for text does not grow with the file.
 //!
@@ -52,15 +52,16 @@ mod warning;
 use std::fs::File;
 use std::io::Read;
 
-pub use event::{Detected, Event, Problem, ReadError, Reading, Unit};
-pub use folder::{Part, parts};
+pub use event::{Detected, FileReadError, ImportedReading, ReaderEvent, RowProblem, Unit};
+pub use folder::{FolderFile, parts};
 pub use options::{
-    Encoding, Format, NamedColumn, Options, Quotes, ReadingOptions, parse_delimiter, parse_encoding,
+    Encoding, FileFormat, ImportOptions, NamedColumn, Quotes, ReadingOptions, parse_delimiter,
+    parse_encoding,
 };
 pub use reader::read;
 pub use row_id::{RowId, RowIds};
 pub use shown::{Shown, ShownTime};
-pub use sort::{Sorter, sorter};
+pub use sort::{StringSorter, sorter};
 pub use suspect::Suspect;
 pub use time::{TimeFault, TimeFormat, TimeOptions, TimeSuffix};
 pub use total::{is_near, says_total};
@@ -73,11 +74,11 @@ const ROW_BYTES_MAX: usize = 1024 * 1024;
 pub struct Input<'a> {
     /// The name, as it would be typed in a command.
     pub name: &'a str,
-    /// The content. An I/O error that wraps a [`ReadError`] is unwrapped.
+    /// The content. An I/O error that wraps a [`FileReadError`] is unwrapped.
     pub bytes: Box<dyn Read + 'a>,
     /// The same content, if it is a regular file. Formats that need to seek otherwise get a copy.
     pub file: Option<&'a File>,
 }
 
-/// Receives the events. An error, such as [`ReadError::Stopped`], aborts the read.
-pub type Sink<'a> = &'a mut dyn FnMut(Event<'_>) -> Result<(), ReadError>;
+/// Receives the events. An error, such as [`FileReadError::Stopped`], aborts the read.
+pub type Sink<'a> = &'a mut dyn FnMut(ReaderEvent<'_>) -> Result<(), FileReadError>;

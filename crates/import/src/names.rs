@@ -6,7 +6,7 @@ use headcount_model::BYTE_ORDER_MARK;
 
 /// Where a name is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum NamePosition {
     Nowhere,
     At(usize),
     Twice,
@@ -27,17 +27,20 @@ pub(crate) fn is_named(cell: &[u8], name: &str) -> bool {
     str::from_utf8(cell).is_ok_and(|cell| cell.chars().flat_map(char::to_lowercase).eq(lower))
 }
 
-pub(crate) fn find<'a>(names: impl Iterator<Item = &'a [u8]> + Clone, wanted: &str) -> Found {
-    fn only(matches: impl Iterator<Item = bool>) -> Found {
+pub(crate) fn find<'a>(
+    names: impl Iterator<Item = &'a [u8]> + Clone,
+    wanted: &str,
+) -> NamePosition {
+    fn only(matches: impl Iterator<Item = bool>) -> NamePosition {
         let mut places = matches.enumerate().filter(|(_, is_match)| *is_match);
         match (places.next(), places.next()) {
-            (None, _) => Found::Nowhere,
-            (Some((at, _)), None) => Found::At(at),
-            _ => Found::Twice,
+            (None, _) => NamePosition::Nowhere,
+            (Some((at, _)), None) => NamePosition::At(at),
+            _ => NamePosition::Twice,
         }
     }
     match only(names.clone().map(|name| name == wanted.as_bytes())) {
-        Found::Nowhere => only(names.map(|name| is_named(name, wanted))),
+        NamePosition::Nowhere => only(names.map(|name| is_named(name, wanted))),
         found => found,
     }
 }

@@ -13,7 +13,7 @@ pub type Encoding = &'static encoding_rs::Encoding;
 
 /// The format of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Format {
+pub enum FileFormat {
     /// Delimited text, with any delimiter.
     Csv,
     /// Delimited text with tabs.
@@ -28,7 +28,7 @@ pub enum Format {
     Xlsx,
 }
 
-impl Format {
+impl FileFormat {
     /// All formats.
     pub const ALL: [Self; 6] = [
         Self::Csv,
@@ -80,9 +80,9 @@ impl Quotes {
 
 /// How to read files. Each field corresponds to the `headcount load` flag of the same name.
 #[derive(Debug, Clone, Default)]
-pub struct Options {
+pub struct ImportOptions {
     /// The format.
-    pub format: Option<Format>,
+    pub format: Option<FileFormat>,
     /// The ASCII character between fields.
     pub delimiter: Option<u8>,
     /// The quoting of fields, which is never detected.
@@ -189,7 +189,7 @@ impl ReadingOptions {
 
 /// What a wanted column is read for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum ColumnRole {
     Id,
     Tenant,
     Time,
@@ -198,7 +198,7 @@ pub(crate) enum Role {
     Dimension,
 }
 
-impl Role {
+impl ColumnRole {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Id => "id",
@@ -216,7 +216,7 @@ impl Role {
     }
 }
 
-impl Options {
+impl ImportOptions {
     /// The columns to read, in order: id, tenant (unless `--tenant` is set), time (if any), values,
     /// dimensions and revision. With `--id-from-row`, the id's name is empty.
     pub(crate) fn wanted(&self) -> Vec<&str> {
@@ -267,13 +267,13 @@ impl Options {
 
     /// The role of the column at `index` in [`Self::wanted`].
     #[inline]
-    pub(crate) fn role(&self, index: usize) -> Role {
+    pub(crate) fn role(&self, index: usize) -> ColumnRole {
         match index {
-            0 => Role::Id,
-            1 if self.tenant.is_none() => Role::Tenant,
-            _ if index < self.keys() => Role::Time,
-            _ if index < self.keys() + self.meters() => Role::Amount,
-            _ => Role::Dimension,
+            0 => ColumnRole::Id,
+            1 if self.tenant.is_none() => ColumnRole::Tenant,
+            _ if index < self.keys() => ColumnRole::Time,
+            _ if index < self.keys() + self.meters() => ColumnRole::Amount,
+            _ => ColumnRole::Dimension,
         }
     }
 

@@ -7,7 +7,7 @@ use percent_encoding::percent_decode;
 
 use crate::quote::shown;
 use crate::value::Value;
-use crate::{ReadError, names};
+use crate::{FileReadError, names};
 
 /// What Hive, Spark and DuckDB write for a null.
 const NULL: &[u8] = b"__HIVE_DEFAULT_PARTITION__";
@@ -46,7 +46,7 @@ impl PathColumns {
         &self,
         argument: &str,
         folders: impl Iterator<Item = &'f [u8]>,
-    ) -> Result<Self, ReadError> {
+    ) -> Result<Self, FileReadError> {
         let mut below = self.clone();
         below.argument.get_or_insert_with(|| argument.to_owned());
         for (name, value) in folders.filter_map(column) {
@@ -54,7 +54,7 @@ impl PathColumns {
                 None => below.columns.push((name, value)),
                 Some((_, other)) if *other == value => {}
                 Some(_) => {
-                    return Err(ReadError::File(format!(
+                    return Err(FileReadError::File(format!(
                         "a path has two values for the column {}; rename one of the folders",
                         shown(name)
                     )));
@@ -82,9 +82,9 @@ impl PathColumns {
     /// The value of a column; [`Value::Missing`] if the path has none.
     pub(crate) fn value(&self, name: &str) -> Value<'_> {
         match names::find(self.names().map(str::as_bytes), name) {
-            names::Found::Nowhere => Value::Missing,
-            names::Found::Twice => Value::Unusable("is in the path twice"),
-            names::Found::At(at) => match &self.columns[at].1 {
+            names::NamePosition::Nowhere => Value::Missing,
+            names::NamePosition::Twice => Value::Unusable("is in the path twice"),
+            names::NamePosition::At(at) => match &self.columns[at].1 {
                 Some(text) => Value::Text(text.into()),
                 None => Value::Null,
             },

@@ -8,12 +8,12 @@ use std::ops::Range;
 
 use headcount_model::BYTE_ORDER_MARK;
 
-use crate::rows::Rows;
+use crate::rows::RowValidator;
 use crate::seekable::no_copy;
 use crate::seen_rows::{ROWS_MAX, SeenRows};
 use crate::total::says_total;
 use crate::value::Value;
-use crate::{ROW_BYTES_MAX, ReadError};
+use crate::{FileReadError, ROW_BYTES_MAX};
 
 /// Maximum size in bytes of a row's names and texts. JSON repeats the outer names in each path.
 const HASHED_BYTES_MAX: usize = 8 * ROW_BYTES_MAX;
@@ -107,7 +107,7 @@ fn with_invalid_bytes(decoded: &[u8]) -> Vec<u8> {
     .join(&0xff)
 }
 
-impl Rows<'_> {
+impl RowValidator<'_> {
     /// Hashes the cells of the next row, plus the path columns whose names the row lacks.
     pub(crate) fn hash_row(&mut self, mut cells: Cells) {
         self.context.says_total = cells.iter().any(|[_, text]| says_total(text));
@@ -156,13 +156,13 @@ impl RowIds {
     ///
     /// # Errors
     /// There are too many different or equal rows, or the temporary file can't be used.
-    pub fn next(&mut self, file: u32, line: u64, hash: &str) -> Result<RowId, ReadError> {
+    pub fn next(&mut self, file: u32, line: u64, hash: &str) -> Result<RowId, FileReadError> {
         let too_many = || {
             let why = format!(
                 "--id-from-row numbers at most {ROWS_MAX} different rows in one run; split the \
                  rows by time and load each part, which keeps their ids"
             );
-            ReadError::Line(line, why)
+            FileReadError::Line(line, why)
         };
         let key = u128::from_str_radix(hash, 16).unwrap_or_default();
         let (place, mut seen) = self.seen.find(key).map_err(no_copy)?.ok_or_else(too_many)?;

@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 
 use memchr::memmem::{find, find_iter};
 
-use crate::ReadError;
+use crate::FileReadError;
 use crate::buffer::Buffer;
 
 /// Returns `file`, or else a temporary copy of `bytes`, limited to `bytes_max`.
@@ -16,7 +16,7 @@ pub(crate) fn open(
     bytes: Buffer<'_>,
     file: Option<&File>,
     bytes_max: u64,
-) -> Result<File, ReadError> {
+) -> Result<File, FileReadError> {
     let mut file = match file {
         Some(file) => file.try_clone()?,
         None => copy(bytes, bytes_max)?,
@@ -25,14 +25,14 @@ pub(crate) fn open(
     Ok(file)
 }
 
-pub(crate) fn no_copy(error: io::Error) -> ReadError {
-    ReadError::File(format!(
+pub(crate) fn no_copy(error: io::Error) -> FileReadError {
+    FileReadError::File(format!(
         "no temporary copy can be made ({error}); set TMPDIR"
     ))
 }
 
 /// Copies the input. Rejects concatenated files, of which the libraries would read only one.
-fn copy(mut bytes: Buffer<'_>, mut bytes_left: u64) -> Result<File, ReadError> {
+fn copy(mut bytes: Buffer<'_>, mut bytes_left: u64) -> Result<File, FileReadError> {
     /// Size of the record that ends a zip archive.
     const ZIP_END_BYTES: usize = 22;
     let mut copy = tempfile::tempfile().map_err(no_copy)?;
@@ -46,14 +46,14 @@ fn copy(mut bytes: Buffer<'_>, mut bytes_left: u64) -> Result<File, ReadError> {
             || after_zips.any(|rest| rest.starts_with(b"PK\x03\x04"))
         {
             let why = "Parquet, xlsx and zip can't be joined; give the files as separate arguments";
-            return Err(ReadError::File(why.to_owned()));
+            return Err(FileReadError::File(why.to_owned()));
         }
         // Hold back a tail: the boundary between two files may straddle two reads.
         let done = part
             .len()
             .saturating_sub(usize::from(has_more) * 2 * ZIP_END_BYTES);
         bytes_left = bytes_left.checked_sub(done as u64).ok_or_else(|| {
-            ReadError::File("it is too large for a temporary copy; unpack it first".to_owned())
+            FileReadError::File("it is too large for a temporary copy; unpack it first".to_owned())
         })?;
         copy.write_all(&part[..done]).map_err(no_copy)?;
         bytes.consume(done);

@@ -10,9 +10,9 @@ use headcount_runtime::sort::{self, SORT_BYTES_MAX};
 static SCRATCH: LazyLock<PathBuf> = LazyLock::new(std::env::temp_dir);
 
 /// Sorts byte strings in bounded memory.
-pub type Sorter = sort::Sorter<'static>;
+pub type StringSorter = sort::RecordSorter<'static>;
 
 /// An empty sort.
-pub fn sorter() -> Sorter {
-    Sorter::new(&SCRATCH, SORT_BYTES_MAX)
+pub fn sorter() -> StringSorter {
+    StringSorter::new(&SCRATCH, SORT_BYTES_MAX)
 }

@@ -5,7 +5,7 @@
 use headcount_model::shell_flag;
 
 use crate::amount::is_rounded;
-use crate::options::Role;
+use crate::options::ColumnRole;
 use crate::quote::shown;
 use crate::warning::after_digits;
 
@@ -66,10 +66,10 @@ impl Suspect {
 
     /// Whether `value` is refused in this role. `NA` and `None` are ordinary regions and plans, and
     /// `1.5e-3` is an ordinary setting.
-    pub(crate) fn is_refused_as(self, role: Role, value: &str) -> bool {
+    pub(crate) fn is_refused_as(self, role: ColumnRole, value: &str) -> bool {
         match (self, role) {
-            (Self::Null, Role::Dimension) => false,
-            (Self::Exponent, Role::Dimension) => is_rounded(value),
+            (Self::Null, ColumnRole::Dimension) => false,
+            (Self::Exponent, ColumnRole::Dimension) => is_rounded(value),
             _ => true,
         }
     }

@@ -6,10 +6,10 @@
 use headcount_calendar::event_quarter;
 use jiff::Timestamp;
 
-use crate::rows::Rows;
+use crate::rows::RowValidator;
 use crate::time::{fitting, is_serial, without_format};
 use crate::value::Value;
-use crate::{ReadError, Warning};
+use crate::{FileReadError, Warning};
 
 /// Maximum size in bytes of a text that could be a time.
 const TIME_BYTES_MAX: usize = 100;
@@ -18,13 +18,13 @@ const LAST_WORDS: &str = "time timestamp datetime date day ts dt at epoch create
 /// Substrings of column names whose times are not event times.
 const NO_EVENTS: [&str; 3] = ["birth", "dob", "expir"];
 
-impl Rows<'_> {
+impl RowValidator<'_> {
     /// Warns of a time column among `others`, the unused cells of a row with their names.
     pub(crate) fn search_times<'v>(
         &mut self,
         line: u64,
         others: impl Iterator<Item = (String, Value<'v>)>,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), FileReadError> {
         self.searches_left = self.searches_left.saturating_sub(1);
         let now = Timestamp::now().as_second();
         let path = self.path;
@@ -41,7 +41,7 @@ impl Rows<'_> {
     }
 
     /// Notes that the column `name` has times, and warns of it.
-    pub(crate) fn found_times(&mut self, line: u64, name: &str) -> Result<(), ReadError> {
+    pub(crate) fn found_times(&mut self, line: u64, name: &str) -> Result<(), FileReadError> {
         (self.searches_left, self.unused_times) = (0, Some(name.to_owned()));
         self.warn(line, Warning::UnusedTimes, name.as_bytes())
     }

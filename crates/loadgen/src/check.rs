@@ -27,7 +27,7 @@ const SETTLE_TICK: Duration = Duration::from_millis(20);
 
 /// Result of the check.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Checked {
+pub(super) struct CheckResult {
     /// Number of tenants whose counts were compared.
     pub(super) tenants: u64,
     /// Number of those tenants with an impossible count.
@@ -40,7 +40,7 @@ pub(super) struct Checked {
     pub(super) example: Option<String>,
 }
 
-impl Checked {
+impl CheckResult {
     /// Fails if a count is wrong.
     pub(super) fn verdict(self) -> Result<(), BenchError> {
         let wrong = self.wrong;
@@ -98,10 +98,15 @@ async fn exact_counts(client: &PublicClient, tenants: &[String]) -> Result<Vec<u
 
 /// Compares the counts after a run with those before it. An empty `before` means that all counts
 /// were 0.
-pub(super) fn compare(prefix: &str, before: &[u64], after: &[u64], stats: &LoadStats) -> Checked {
-    let mut checked = Checked {
+pub(super) fn compare(
+    prefix: &str,
+    before: &[u64],
+    after: &[u64],
+    stats: &LoadStats,
+) -> CheckResult {
+    let mut checked = CheckResult {
         exact: true,
-        ..Checked::default()
+        ..CheckResult::default()
     };
     for (tenant, &count) in after.iter().enumerate() {
         let of = |counts: &[u64]| counts.get(tenant).copied().unwrap_or(0);

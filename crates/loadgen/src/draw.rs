@@ -39,7 +39,7 @@ pub(super) fn below(bits: u64, bound: u64) -> u64 {
 
 /// The distribution of tenants.
 #[derive(Debug)]
-pub(super) struct Tenants {
+pub(super) struct TenantDistribution {
     count: u32,
     /// Alias table (Vose 1991): one look-up per draw for any weights. `None` is the uniform
     /// distribution.
@@ -55,7 +55,7 @@ struct Column {
     alias: u32,
 }
 
-impl Tenants {
+impl TenantDistribution {
     /// Creates `count` tenants; tenant n has the weight (n + 1) to the power of `-zipf`.
     pub(super) fn new(count: u32, zipf: f64) -> Self {
         let columns = (zipf > 0.0 && count > 1).then(|| {
@@ -114,7 +114,7 @@ fn alias_table(mut shares: Vec<f64>) -> Box<[Column]> {
 mod tests {
     use super::*;
 
-    fn shares(tenants: &Tenants, draws: u64) -> Vec<f64> {
+    fn shares(tenants: &TenantDistribution, draws: u64) -> Vec<f64> {
         let mut hits = vec![0_u64; tenants.count() as usize];
         let source = Draws::new(7, 0);
         for n in 0..draws {
@@ -127,14 +127,14 @@ mod tests {
 
     #[test]
     fn without_an_exponent_all_tenants_are_alike() {
-        for share in shares(&Tenants::new(10, 0.0), 200_000) {
+        for share in shares(&TenantDistribution::new(10, 0.0), 200_000) {
             assert!((share - 0.1).abs() < 0.005, "{share}");
         }
     }
 
     #[test]
     fn with_an_exponent_shares_fall_as_zipf_says() {
-        let drawn = shares(&Tenants::new(100, 1.1), 400_000);
+        let drawn = shares(&TenantDistribution::new(100, 1.1), 400_000);
         let total: f64 = (1..=100).map(|n| f64::from(n).powf(-1.1)).sum();
         for (n, share) in drawn.iter().enumerate() {
             let expected = ((n + 1) as f64).powf(-1.1) / total;
@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn one_tenant_is_always_drawn() {
         for zipf in [0.0, 2.0] {
-            assert_eq!(shares(&Tenants::new(1, zipf), 100), [1.0]);
+            assert_eq!(shares(&TenantDistribution::new(1, zipf), 100), [1.0]);
         }
     }
 

@@ -22,9 +22,9 @@ use tokio::task::LocalSet;
 use super::BenchError;
 use super::connection::HttpConnection;
 use super::generator::{Recipe, RequestGenerator};
-use super::schedule::{Schedule, Window};
+use super::schedule::{RunWindow, Schedule};
 use super::stats::LoadStats;
-use super::worker::{OpenLoop, Shared, Worker};
+use super::worker::{OpenLoop, SharedLoad, Worker};
 
 /// Maximum number of connections that a thread establishes concurrently before the run.
 const CONNECTING_MAX: usize = 32;
@@ -51,7 +51,7 @@ pub(super) struct LoadResult {
 pub(super) fn run(
     node_url: &NodeUrl,
     recipe: Recipe,
-    window: Window,
+    window: RunWindow,
 ) -> Result<LoadResult, BenchError> {
     let connections = recipe.options.connections;
     let threads = recipe.options.threads;
@@ -60,7 +60,7 @@ pub(super) fn run(
         due: Semaphore::new(0),
         taken: AtomicU64::new(0),
     });
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(SharedLoad {
         address: resolve(node_url)?,
         origin: OnceLock::new(),
         window,
@@ -127,7 +127,7 @@ fn resolve(node_url: &NodeUrl) -> Result<SocketAddress, BenchError> {
 /// Drives the connections of thread `number` to their end. Sends connect errors to `connecting`,
 /// and drops that sender once all connections are established.
 fn drive(
-    shared: &Arc<Shared>,
+    shared: &Arc<SharedLoad>,
     number: u32,
     connecting: mpsc::Sender<BenchError>,
 ) -> Result<LoadStats, BenchError> {
@@ -160,7 +160,7 @@ fn drive(
 /// Establishes the connections of thread `number`, with their numbers.
 fn connect(
     runtime: &Runtime,
-    shared: &Shared,
+    shared: &SharedLoad,
     number: u32,
 ) -> Result<Vec<(u32, HttpConnection)>, BenchError> {
     let options = &shared.recipe.options;
@@ -182,7 +182,7 @@ fn connect(
 ///
 /// It uses thread sleep, which is accurate to 0.1 ms; a timer of the runtime would round up to 1
 /// ms.
-fn pace(shared: &Shared, origin: Instant, connections: u32) {
+fn pace(shared: &SharedLoad, origin: Instant, connections: u32) {
     let Some(open) = &shared.open else {
         return;
     };

@@ -7,7 +7,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::draw::{Draws, Tenants, below};
+use super::draw::{Draws, TenantDistribution, below};
 use super::options::{BenchOptions, RequestKind};
 
 /// Width of `Content-Length`. HTTP ignores spaces before a header value, so that the value can be
@@ -31,7 +31,7 @@ pub(super) struct Recipe {
     pub(super) prefix: String,
     /// Prefix of ids, different for each run.
     pub(super) run: String,
-    pub(super) tenants: Tenants,
+    pub(super) tenants: TenantDistribution,
 }
 
 /// The requests of one connection.
@@ -253,7 +253,7 @@ mod tests {
             base: "/x".to_owned(),
             prefix: "p".to_owned(),
             run: "r".to_owned(),
-            tenants: Tenants::new(7, 1.0),
+            tenants: TenantDistribution::new(7, 1.0),
         })
     }
 

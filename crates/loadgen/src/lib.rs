@@ -35,10 +35,10 @@ use headcount_client::{ClientError, NodeUrl, PublicClient};
 use headcount_model::plural::counted;
 use thiserror::Error;
 
-use self::draw::Tenants;
+use self::draw::TenantDistribution;
 use self::generator::Recipe;
-use self::report::Report;
-use self::schedule::{Length, Window};
+use self::report::BenchReport;
+use self::schedule::{Length, RunWindow};
 
 /// Number of random bytes in the name of a run.
 const RUN_BYTES: usize = 5;
@@ -135,7 +135,7 @@ pub async fn run(
         base: node_url.base.path().trim_end_matches('/').to_owned(),
         prefix: prefix.clone(),
         run: run_name.clone(),
-        tenants: Tenants::new(options.tenants, options.zipf),
+        tenants: TenantDistribution::new(options.tenants, options.zipf),
         options: options.clone(),
     };
     let window = window_of(options);
@@ -155,7 +155,7 @@ pub async fn run(
     } else {
         None
     };
-    let report = Report::new(url, prefix, options, &run, settled, checked.as_ref());
+    let report = BenchReport::new(url, prefix, options, &run, settled, checked.as_ref());
     let text = if options.json {
         report.json()
     } else {
@@ -163,13 +163,13 @@ pub async fn run(
     };
     output.write_all(text.as_bytes())?;
     output.flush()?;
-    checked.map_or(Ok(()), check::Checked::verdict)?;
+    checked.map_or(Ok(()), check::CheckResult::verdict)?;
     Ok(report::empty_reads_warning(options, &run.stats))
 }
 
 /// The warm-up and the length of a run.
-fn window_of(options: &BenchOptions) -> Window {
-    Window {
+fn window_of(options: &BenchOptions) -> RunWindow {
+    RunWindow {
         warmup: options.warmup_s,
         length: match options.requests {
             Some(requests) => Length::Requests(requests),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use indicatif::HumanCount;
 use serde::Serialize;
 
-use super::check::Checked;
+use super::check::CheckResult;
 use super::engine::LoadResult;
 use super::options::BenchOptions;
 use super::options::RequestKind;
@@ -20,7 +20,7 @@ const VERSION: u32 = 1;
 
 /// The report of a run.
 #[derive(Debug, Serialize)]
-pub(super) struct Report<'a> {
+pub(super) struct BenchReport<'a> {
     version: u32,
     url: &'a str,
     prefix: &'a str,
@@ -35,7 +35,7 @@ pub(super) struct Report<'a> {
     /// Number of scheduled requests that were not sent before the end.
     unsent: u64,
     latency_us: Latency,
-    checked: Option<&'a Checked>,
+    checked: Option<&'a CheckResult>,
     /// Time from the first request until all counters had committed everything, including warm-up.
     settled_seconds: Option<f64>,
     /// New ids per second in that time, including warm-up.
@@ -72,7 +72,7 @@ fn tenths(number: f64) -> f64 {
 }
 
 /// The result of the check, in one sentence.
-fn check_summary(checked: &Checked) -> String {
+fn check_summary(checked: &CheckResult) -> String {
     const IN_DOUBT: &str = "all acknowledged items and some of those in doubt";
     let tenants = grouped(checked.tenants);
     let wrong = grouped(checked.wrong);
@@ -113,7 +113,7 @@ fn seconds(time: Duration) -> f64 {
     time.as_millis() as f64 / 1_000.0
 }
 
-impl<'a> Report<'a> {
+impl<'a> BenchReport<'a> {
     /// The report of `run`. `settled` is the time until all counters had committed everything.
     pub(super) fn new(
         url: &'a str,
@@ -121,7 +121,7 @@ impl<'a> Report<'a> {
         options: &'a BenchOptions,
         run: &'a LoadResult,
         settled: Option<Duration>,
-        checked: Option<&'a Checked>,
+        checked: Option<&'a CheckResult>,
     ) -> Self {
         let stats = &run.stats;
         let measured = run.measured.as_secs_f64();
@@ -272,7 +272,7 @@ mod tests {
     use crate::options::tests::parse;
 
     /// Passes the report of a run to `read`.
-    fn report(read: impl Fn(&Report<'_>) -> String) -> String {
+    fn report(read: impl Fn(&BenchReport<'_>) -> String) -> String {
         let mut stats = LoadStats::new(1).expect("statistics");
         for us in 1..=1_000 {
             stats.took(Duration::from_micros(us));
@@ -285,13 +285,13 @@ mod tests {
             measured: Duration::from_secs(2),
             unsent: 0,
         };
-        let checked = Checked {
+        let checked = CheckResult {
             tenants: 1_000,
             exact: true,
-            ..Checked::default()
+            ..CheckResult::default()
         };
         let options = parse(&[]).expect("valid");
-        read(&Report::new(
+        read(&BenchReport::new(
             "http://a",
             "p",
             &options,
@@ -348,7 +348,7 @@ mod tests {
     #[test]
     fn one_tenant_is_singular() {
         let summary = |tenants, wrong| {
-            check_summary(&Checked {
+            check_summary(&CheckResult {
                 tenants,
                 wrong,
                 exact: wrong == 0,

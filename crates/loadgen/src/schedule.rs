@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// The length of a run, and which part of it is measured.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Window {
+pub(super) struct RunWindow {
     /// Duration of the warm-up, in which nothing is measured.
     pub(super) warmup: Duration,
     /// Length of the measurement after the warm-up.
@@ -22,7 +22,7 @@ pub(super) enum Length {
     Requests(u64),
 }
 
-impl Window {
+impl RunWindow {
     /// The time after which no request starts. `None` if that depends on the number of requests.
     pub(super) fn end(&self) -> Option<Duration> {
         match self.length {
@@ -69,7 +69,7 @@ pub(super) struct Schedule {
 
 impl Schedule {
     /// Schedules `rate` requests per second over `window`.
-    pub(super) fn new(rate: f64, window: &Window) -> Self {
+    pub(super) fn new(rate: f64, window: &RunWindow) -> Self {
         // Excludes a slot that is due exactly at the end, regardless of rounding.
         let within = |time: Duration| (rate * time.as_secs_f64() - 1e-6).ceil() as u64;
         let slots = match window.length {
@@ -103,11 +103,11 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    const TIMED: Window = Window {
+    const TIMED: RunWindow = RunWindow {
         warmup: ms(1_000),
         length: Length::Time(ms(2_000)),
     };
-    const COUNTED: Window = Window {
+    const COUNTED: RunWindow = RunWindow {
         warmup: ms(1_000),
         length: Length::Requests(5),
     };
@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(schedule.due_by(ms(100)), 2);
         assert_eq!(schedule.due_by(ms(99_000)), 30);
         assert_eq!(Schedule::new(10.0, &COUNTED).slots, 15);
-        let uneven = Window {
+        let uneven = RunWindow {
             warmup: ms(300),
             ..TIMED
         };

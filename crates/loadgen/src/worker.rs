@@ -19,7 +19,7 @@ use super::BenchError;
 use super::connection::{HttpConnection, RequestError};
 use super::generator::{Recipe, RequestGenerator};
 use super::response::{detail, has_items, is_exact};
-use super::schedule::{Length, Schedule, Window};
+use super::schedule::{Length, RunWindow, Schedule};
 use super::stats::LoadStats;
 
 /// Status of a successful response.
@@ -37,13 +37,13 @@ const LATE_MAX: Duration = Duration::from_millis(5);
 const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
 
 /// State shared by all connections.
-pub(super) struct Shared {
+pub(super) struct SharedLoad {
     pub(super) recipe: Arc<Recipe>,
     /// The address of the coordinator.
     pub(super) address: SocketAddress,
     /// Start of the run, once all connections are established.
     pub(super) origin: OnceLock<Instant>,
-    pub(super) window: Window,
+    pub(super) window: RunWindow,
     /// The schedule of an open loop; `None` in a closed loop.
     pub(super) open: Option<OpenLoop>,
     /// Number of measured requests started, in a run with a fixed number of requests.
@@ -63,7 +63,7 @@ pub(super) struct OpenLoop {
     pub(super) taken: AtomicU64,
 }
 
-impl Shared {
+impl SharedLoad {
     /// Ends the run with an error; the first error is kept.
     pub(super) fn fail(&self, error: BenchError) {
         self.error.lock().get_or_insert(error);
@@ -79,7 +79,7 @@ impl Shared {
 pub(super) struct Worker {
     /// Start of the run; times are relative to it.
     pub(super) origin: Instant,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SharedLoad>,
     pub(super) generator: RequestGenerator,
     pub(super) connection: HttpConnection,
     /// The results of all workers of this thread.
@@ -224,7 +224,7 @@ impl Worker {
     }
 }
 
-impl Shared {
+impl SharedLoad {
     /// The meaning of a response; an error if a retry would get the same response.
     fn meaning(&self, answer: &super::connection::Response<'_>) -> Result<Meaning, BenchError> {
         let status = answer.head.status;

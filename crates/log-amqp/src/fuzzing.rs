@@ -8,11 +8,11 @@ use crate::discovery::scheme_watch;
 use crate::identity::generation::GenerationMessage;
 use crate::peers::Nodes;
 use crate::peers::announcement::{known_counters, note, read};
-use crate::spend_lock::entry::Entry;
+use crate::spend_lock::entry::JournalMessage;
 
 /// Decodes a message of the spends' journal and encodes it again; `None` if it does not decode.
 pub fn journal_entry_again(bytes: &[u8]) -> Option<Vec<u8>> {
-    Entry::decode(bytes).map(|entry| entry.encode())
+    JournalMessage::decode(bytes).map(|entry| entry.encode())
 }
 
 /// Decodes a message of a generation queue and encodes it again; `None` if it does not decode.

@@ -50,9 +50,9 @@ pub use options::{
     HistoryVerdict, Layout, NamedCounters, PlacedReplica, QueueType,
 };
 pub use peers::{
-    AcrossPartitions, Announcement, Confirmed, ConflictDetector, Expected, HeardNode, Nodes, Role,
-    ServiceClaim, Witnesses, cannot_complete, claims, confirmed, may_be_bypassed, not_reached,
-    running_service,
+    AcrossPartitions, Announcement, Confirmed, ConflictDetector, ExpectedBatches, HeardNode, Nodes,
+    Role, ServiceClaim, Witnesses, cannot_complete, claims, confirmed, may_be_bypassed,
+    not_reached, running_service,
 };
 pub use publish::publisher::AmqpLog;
 pub use publish::state::{AmqpRole, LogStatus, Rename};

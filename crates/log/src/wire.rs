@@ -41,7 +41,7 @@
 use thiserror::Error;
 
 use headcount_model::{
-    Fields, GroupKind, ITEM_HASH_BYTES, ItemHash, ItemHashes, Malformed, OtherPartition,
+    FieldReader, GroupKind, ITEM_HASH_BYTES, ItemHash, ItemHashes, Malformed, OtherPartition,
     SolePartition, TenantItems, first_kind, has_extended, has_provisional, has_readings,
 };
 use headcount_replication::{
@@ -220,7 +220,7 @@ pub fn decode(bytes: &[u8]) -> Result<Batch, BatchDecodeError> {
         return Err(BatchDecodeError::Version(version));
     }
     let body = checked_body(bytes)?;
-    let mut fields = Fields(body.get(MAGIC.len() + 1..).unwrap_or_default());
+    let mut fields = FieldReader(body.get(MAGIC.len() + 1..).unwrap_or_default());
     SolePartition::try_from(u16::from_le_bytes(fields.take()?))?;
     let id = BatchId {
         epoch: Epoch(u128::from_le_bytes(fields.take()?)),
@@ -310,7 +310,7 @@ fn encode_acceptance(acceptance: Option<&Acceptance>, bytes: &mut Vec<u8>) {
     }
 }
 
-fn decode_acceptance(fields: &mut Fields<'_>) -> Result<Option<Acceptance>, BatchDecodeError> {
+fn decode_acceptance(fields: &mut FieldReader<'_>) -> Result<Option<Acceptance>, BatchDecodeError> {
     let [kind] = fields.take()?;
     if kind == KIND_NOTHING {
         return Ok(None);
@@ -327,7 +327,7 @@ fn decode_acceptance(fields: &mut Fields<'_>) -> Result<Option<Acceptance>, Batc
     Ok(Some(Acceptance { losses, completes }))
 }
 
-fn decode_losses(fields: &mut Fields<'_>) -> Result<Vec<(Epoch, u64, u64)>, BatchDecodeError> {
+fn decode_losses(fields: &mut FieldReader<'_>) -> Result<Vec<(Epoch, u64, u64)>, BatchDecodeError> {
     let mut losses = Vec::new();
     let mut room = LOSSES_PER_RECORD_MAX;
     for _ in 0..u32::from_le_bytes(fields.take()?) {
@@ -348,7 +348,7 @@ fn decode_losses(fields: &mut Fields<'_>) -> Result<Vec<(Epoch, u64, u64)>, Batc
     Ok(losses)
 }
 
-fn decode_named(fields: &mut Fields<'_>) -> Result<NamedLosses, BatchDecodeError> {
+fn decode_named(fields: &mut FieldReader<'_>) -> Result<NamedLosses, BatchDecodeError> {
     let mut named = Vec::new();
     for _ in 0..u16::from_le_bytes(fields.take()?) {
         let [length] = fields.take()?;

@@ -7,15 +7,15 @@ use serde::de::DeserializeSeed;
 use serde_json::value::RawValue;
 
 use crate::collector::{Collector, ElementParser, Raw, RawItem};
-use crate::options::Format;
+use crate::options::BodyFormat;
 use crate::outcome::{Items, ParseError};
-use crate::plain::Scanner;
+use crate::plain::PlainScanner;
 use crate::seeds::{BodySeed, ItemSeed, read_unpaired, unpaired_item};
 use headcount_model::BYTE_ORDER_MARK;
 
 /// Parses a whole body. Monomorphized per parser, so items do not pay for the fields of events.
 pub(crate) fn read<P: ElementParser>(
-    format: Format,
+    format: BodyFormat,
     body: &[u8],
     mut collector: Collector<'_, P>,
 ) -> Result<Items, ParseError> {
@@ -24,8 +24,8 @@ pub(crate) fn read<P: ElementParser>(
         .unwrap_or(body);
     let skipped = body.len() - text.len();
     match (std::str::from_utf8(text), format) {
-        (Ok(text), Format::Json) => read_json(text, skipped, &mut collector)?,
-        (Ok(text), Format::Ndjson) => {
+        (Ok(text), BodyFormat::Json) => read_json(text, skipped, &mut collector)?,
+        (Ok(text), BodyFormat::Ndjson) => {
             // Several times faster than `str::split`, on lines as long as those of readings.
             let ends = memchr::memchr_iter(b'\n', text.as_bytes()).chain([text.len()]);
             let mut start = 0;
@@ -34,11 +34,11 @@ pub(crate) fn read<P: ElementParser>(
                 start = end + 1;
             }
         }
-        (Err(_), Format::Ndjson) if collector.leaves_out() => {
+        (Err(_), BodyFormat::Ndjson) if collector.leaves_out() => {
             read_bytes(text, skipped, &mut collector)?;
         }
         // Ignored fields must be UTF-8 as well.
-        (Err(error), Format::Ndjson) => {
+        (Err(error), BodyFormat::Ndjson) => {
             let valid = &text[..error.valid_up_to()];
             let begin = valid.iter().rposition(|byte| *byte == b'\n');
             let index = valid.iter().filter(|byte| **byte == b'\n').count();
@@ -48,7 +48,7 @@ pub(crate) fn read<P: ElementParser>(
                 detail: format!("line index {index}: {what}"),
             });
         }
-        (Err(error), Format::Json) => {
+        (Err(error), BodyFormat::Json) => {
             return Err(ParseError::Malformed {
                 line: None,
                 detail: format!("invalid UTF-8 at byte {}", skipped + error.valid_up_to()),
@@ -70,7 +70,7 @@ enum Taken {
 
 /// Passes the plain items at the start of a JSON body to `collector`.
 fn read_plain_body<P: ElementParser>(text: &str, collector: &mut Collector<'_, P>) -> Taken {
-    let mut scanner = Scanner::new(text);
+    let mut scanner = PlainScanner::new(text);
     if !scanner.skip(b'[') {
         let Some(fields) = read_plain_item(collector.parser(), text) else {
             return Taken::Elements(0);
@@ -99,7 +99,7 @@ fn read_plain_body<P: ElementParser>(text: &str, collector: &mut Collector<'_, P
 
 /// The fields of the item in `text`, if it is plain and nothing follows it.
 fn read_plain_item<'a, P: ElementParser>(parser: &P, text: &'a str) -> Option<P::Fields<'a>> {
-    let mut scanner = Scanner::new(text);
+    let mut scanner = PlainScanner::new(text);
     parser
         .read_plain(&mut scanner)
         .filter(|_| scanner.is_at_end())

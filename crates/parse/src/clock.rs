@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 use thiserror::Error;
 
 use crate::faults::{Faults, ItemLocation, REPEATED, When};
-use crate::json::{Field, Written, field_of_json};
+use crate::json::{Field, WrittenField, field_of_json};
 use crate::zoned::without_zone;
 use crate::{ItemError, Reason};
 use headcount_calendar::{
@@ -44,11 +44,11 @@ impl Clock<'_> {
     /// or precision, so duplicates are an error only if their whole seconds differ, or if the first
     /// exceeds [`REPEATABLE_BYTES_MAX`].
     #[inline]
-    pub(crate) fn set<'a>(self, time: &mut Written<'a>, json: &'a str) {
+    pub(crate) fn set<'a>(self, time: &mut WrittenField<'a>, json: &'a str) {
         match *time {
-            Written::Missing => *time = Written::Once(json),
-            Written::Once(first) if self.is_same(first, json) => {}
-            _ => *time = Written::Repeated,
+            WrittenField::Missing => *time = WrittenField::Once(json),
+            WrittenField::Once(first) if self.is_same(first, json) => {}
+            _ => *time = WrittenField::Repeated,
         }
     }
 
@@ -62,14 +62,14 @@ impl Clock<'_> {
     #[inline]
     pub(crate) fn quarter(
         self,
-        time: Written<'_>,
+        time: WrittenField<'_>,
         place: ItemLocation,
         faults: &mut Faults<'_>,
     ) -> Option<Quarter> {
         let quarter = match time {
-            Written::Missing => Ok(Quarter::nearest(self.now)),
-            Written::Repeated => Err(TimeFault::Repeated),
-            Written::Once(json) => self
+            WrittenField::Missing => Ok(Quarter::nearest(self.now)),
+            WrittenField::Repeated => Err(TimeFault::Repeated),
+            WrittenField::Once(json) => self
                 .seconds(json)
                 .and_then(|seconds| Ok(event_quarter(seconds, self.now)?)),
         };
@@ -81,14 +81,14 @@ impl Clock<'_> {
     #[inline]
     pub(crate) fn milliseconds(
         self,
-        time: Written<'_>,
+        time: WrittenField<'_>,
         place: ItemLocation,
         faults: &mut Faults<'_>,
     ) -> Option<Option<u64>> {
         let time_ms = match time {
-            Written::Missing => return Some(None),
-            Written::Repeated => Err(TimeFault::Repeated),
-            Written::Once(json) => self.read(json, |text, seconds| {
+            WrittenField::Missing => return Some(None),
+            WrittenField::Repeated => Err(TimeFault::Repeated),
+            WrittenField::Once(json) => self.read(json, |text, seconds| {
                 event_quarter(seconds, self.now)?;
                 with_milliseconds(text, seconds)
             }),
@@ -97,10 +97,10 @@ impl Clock<'_> {
     }
 
     #[inline]
-    pub(crate) fn when(self, time: Written<'_>) -> When<'_> {
+    pub(crate) fn when(self, time: WrittenField<'_>) -> When<'_> {
         match time {
-            Written::Once(json) => When::Own(json.trim_matches('"'), self.now),
-            Written::Missing | Written::Repeated => When::Missing,
+            WrittenField::Once(json) => When::Own(json.trim_matches('"'), self.now),
+            WrittenField::Missing | WrittenField::Repeated => When::Missing,
         }
     }
 

@@ -6,9 +6,9 @@ use serde::de::MapAccess;
 
 use crate::faults::{Faults, ItemLocation};
 use crate::found::Body;
-use crate::options::{BodySpec, Format, Rules};
+use crate::options::{BodyFormat, BodySpec, Rules};
 use crate::outcome::{Items, ParseError};
-use crate::plain::Scanner;
+use crate::plain::PlainScanner;
 use headcount_model::PostKind;
 
 /// One element of the body, before it is validated.
@@ -36,7 +36,7 @@ pub(crate) trait ElementParser {
     ) -> Result<Self::Fields<'de>, A::Error>;
 
     /// Reads the fields of an object as `read` does, if it is [plain](crate::plain).
-    fn read_plain<'a>(&self, _: &mut Scanner<'a>) -> Option<Self::Fields<'a>> {
+    fn read_plain<'a>(&self, _: &mut PlainScanner<'a>) -> Option<Self::Fields<'a>> {
         None
     }
 
@@ -148,7 +148,7 @@ impl<'r, P: ElementParser> Collector<'r, P> {
     }
 
     /// Adds to the errors of missing fields what the body `text`, which has been read, has instead.
-    pub(crate) fn explain(&mut self, format: Format, text: &[u8]) {
+    pub(crate) fn explain(&mut self, format: BodyFormat, text: &[u8]) {
         if self.faults.has_errors() && !self.has_too_many {
             let required = &self.parser.required();
             let body = Body {

@@ -12,9 +12,9 @@ use crate::clock::Clock;
 use crate::collector::ElementParser;
 use crate::faults::{Faults, ItemLocation};
 use crate::item::{ItemFields, ItemParser};
-use crate::json::{Field, FieldName, Written, field_of_json, next_name};
+use crate::json::{Field, FieldName, WrittenField, field_of_json, next_name};
 use crate::outcome::Items;
-use crate::plain::Scanner;
+use crate::plain::PlainScanner;
 use headcount_model::Grouper;
 
 /// Why an event must not have a field `value`.
@@ -36,7 +36,7 @@ pub(crate) struct EventParser {
 #[derive(Default)]
 pub(crate) struct EventFields<'a> {
     item: ItemFields<'a>,
-    time: Written<'a>,
+    time: WrittenField<'a>,
     has_value: bool,
     has_specversion: bool,
 }
@@ -103,7 +103,7 @@ impl ElementParser for EventParser {
         Ok(fields)
     }
 
-    fn read_plain<'a>(&self, scanner: &mut Scanner<'a>) -> Option<EventFields<'a>> {
+    fn read_plain<'a>(&self, scanner: &mut PlainScanner<'a>) -> Option<EventFields<'a>> {
         let mut fields = EventFields::default();
         scanner.object(|name, value| fields.set(name.into(), value.json, || value.into()))?;
         Some(fields)

@@ -7,10 +7,10 @@ use std::fmt::Write;
 
 use crate::ItemError;
 use crate::faults::pointer_to;
-use crate::json::{Written, each_element, each_member};
-use crate::options::Format;
+use crate::json::{WrittenField, each_element, each_member};
+use crate::options::BodyFormat;
 use crate::outcome::INVALID_ITEMS_MAX;
-use crate::path::{Search, look_all};
+use crate::path::{PathSearch, look_all};
 
 /// The most fields that an error lists.
 const LISTED_FIELDS_MAX: usize = 8;
@@ -23,7 +23,7 @@ const OPTIONAL: [&str; 4] = ["tenant", "time", "dimensions", "revision"];
 
 /// A body whose syntax has been checked, and the paths that each of its objects must have.
 pub(crate) struct Body<'b> {
-    pub(crate) format: Format,
+    pub(crate) format: BodyFormat,
     pub(crate) text: &'b [u8],
     pub(crate) required: &'b [&'b str],
 }
@@ -37,7 +37,7 @@ impl Body<'_> {
         errors: &mut [ItemError],
         has_room: &mut dyn FnMut(usize) -> bool,
     ) {
-        let is_array = self.format == Format::Json && self.text.trim_ascii().starts_with(b"[");
+        let is_array = self.format == BodyFormat::Json && self.text.trim_ascii().starts_with(b"[");
         let pointers = Vec::from_iter(self.required.iter().map(|path| pointer_to(path.split('.'))));
         let path_of = |error: &ItemError| {
             let position = if is_array {
@@ -75,7 +75,7 @@ impl Body<'_> {
         let text = |bytes| str::from_utf8(bytes).unwrap_or_default().trim_ascii();
         if is_array {
             each_element(text(self.text), take);
-        } else if self.format == Format::Json {
+        } else if self.format == BodyFormat::Json {
             take(0, text(self.text));
         } else {
             let mut lines = self.text.split(|byte| *byte == b'\n').enumerate();
@@ -86,13 +86,13 @@ impl Body<'_> {
     /// What to add to an error at `path`, if `object` lacks that field and has unknown fields. Only
     /// an item's first such error describes the whole object.
     fn about(&self, object: &str, path: &str, is_first: bool) -> Option<String> {
-        let mut search = Search::new(path, None);
+        let mut search = PathSearch::new(path, None);
         let mut survey = Survey::default();
         each_member(object, |name, json| {
             look_all([&mut search], &name, json);
             survey.add(&name, json, path, self.required);
         });
-        if search.found != Written::Missing || !survey.has_unknown {
+        if search.found != WrittenField::Missing || !survey.has_unknown {
             return None;
         }
         let advice = survey.advice(path);
@@ -112,10 +112,10 @@ impl Body<'_> {
             self.required.join(", ")
         );
         text += match self.format {
-            Format::Ndjson => " on each line",
+            BodyFormat::Ndjson => " on each line",
             // The media type of CloudEvents decides between one event and an array.
-            Format::Json if self.required.contains(&"specversion") => "",
-            Format::Json => ", or an array of such objects",
+            BodyFormat::Json if self.required.contains(&"specversion") => "",
+            BodyFormat::Json => ", or an array of such objects",
         };
         text.extend(advice.map(|advice| format!(". {advice}")));
         Some(text)
@@ -188,7 +188,7 @@ fn shown(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use crate::tests::{JSON, parse_items, parse_json};
-    use crate::{BodySpec, Format, Invalid, ParseError, parse};
+    use crate::{BodyFormat, BodySpec, Invalid, ParseError, parse};
     use headcount_model::PostKind;
 
     fn details(parsed: Result<crate::Items, ParseError>) -> Vec<String> {
@@ -263,8 +263,8 @@ mod tests {
             items.join(",")
         );
         for (format, body) in [
-            (Format::Json, array),
-            (Format::Ndjson, items.join("\r\n\n")),
+            (BodyFormat::Json, array),
+            (BodyFormat::Ndjson, items.join("\r\n\n")),
         ] {
             let parsed = parse_items(
                 format,

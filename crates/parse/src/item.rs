@@ -10,7 +10,7 @@ use crate::faults::{Faults, ItemLocation, When};
 use crate::ignored::Ignored;
 use crate::json::{Field, FieldName, field, next_name};
 use crate::outcome::Items;
-use crate::plain::Scanner;
+use crate::plain::PlainScanner;
 use headcount_model::{CheckedTenant, Grouper, Quarter, check_item_id};
 
 /// Parses items, and collects them by tenant.
@@ -97,7 +97,7 @@ impl ElementParser for ItemParser {
     }
 
     #[inline]
-    fn read_plain<'a>(&self, scanner: &mut Scanner<'a>) -> Option<ItemFields<'a>> {
+    fn read_plain<'a>(&self, scanner: &mut PlainScanner<'a>) -> Option<ItemFields<'a>> {
         let mut fields = ItemFields::default();
         scanner.object(|name, value| match Name::of(name) {
             Some(Name::Id) => fields.id.set(value.into()),

@@ -51,7 +51,7 @@ impl<'a> From<Plain<'a>> for Field<'a> {
 
 /// A field as JSON text, for one whose type matters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Written<'a> {
+pub enum WrittenField<'a> {
     /// The object does not have it.
     #[default]
     Missing,

@@ -53,9 +53,9 @@ use headcount_model::PostKind;
 pub use crate::cloud_event::binary::{is_attribute_header, parse_binary, structured};
 pub use crate::cloud_event::one::{CloudEvent, parse_cloud_event};
 pub use crate::findings::{ByReason, Finding, Findings, Reason};
-pub use crate::json::Written;
+pub use crate::json::WrittenField;
 pub use crate::options::{
-    BodySpec, Encoding, FieldNames, Format, Invalid, Mapping, PATH_CHARS_MAX, Rules,
+    BodyFormat, BodySpec, Encoding, FieldNames, Invalid, Mapping, PATH_CHARS_MAX, Rules,
 };
 pub use crate::outcome::{ERASED, ItemError, Items, ParseError};
 pub use crate::path::{IsAlike, value_at};
@@ -79,7 +79,7 @@ pub fn parse(
         Encoding::Plain(format) => (format, false),
         Encoding::CloudEvent | Encoding::CloudEventBatch => {
             cloud_event::check_mode(spec.encoding == Encoding::CloudEventBatch, body)?;
-            (Format::Json, true)
+            (BodyFormat::Json, true)
         }
     };
     let now = (now_ms / 1_000).cast_signed();

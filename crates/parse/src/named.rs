@@ -12,10 +12,10 @@ use crate::event::OTHER_TYPE;
 use crate::faults::{Faults, ItemLocation, MISSING, When};
 use crate::ignored::Ignored;
 use crate::item::checked_id;
-use crate::json::{Field, Written, next_name};
+use crate::json::{Field, WrittenField, next_name};
 use crate::options::{BodySpec, FieldNames};
 use crate::outcome::Items;
-use crate::path::{Search, look_all};
+use crate::path::{PathSearch, look_all};
 use headcount_model::{CheckedTenant, Grouper, PostKind, Quarter};
 
 /// Reads items by their [`FieldNames`], and keeps them.
@@ -31,7 +31,7 @@ pub(crate) struct NamedParser<'l> {
 pub(crate) struct NamedFields<'a> {
     id: Field<'a>,
     tenant: Field<'a>,
-    time: Written<'a>,
+    time: WrittenField<'a>,
     has_specversion: bool,
     ignored: Ignored<'a>,
 }
@@ -86,8 +86,8 @@ impl ElementParser for NamedParser<'_> {
         mut object: A,
     ) -> Result<NamedFields<'de>, A::Error> {
         let [mut id, mut tenant] =
-            ["id", "tenant"].map(|field| Search::new(self.names.path(field), None));
-        let mut time = Search::new(self.names.path("time"), self.clock);
+            ["id", "tenant"].map(|field| PathSearch::new(self.names.path(field), None));
+        let mut time = PathSearch::new(self.names.path("time"), self.clock);
         let has_times = self.clock.is_some();
         let mut ignored = Ignored::default();
         let mut has_specversion = false;
@@ -118,7 +118,7 @@ impl ElementParser for NamedParser<'_> {
         let id = checked_id(&fields.id, place, faults);
         let tenant = checked_tenant(names, &fields.tenant, place, faults);
         let (quarter, when) = match (clock, fields.time) {
-            (Some(_), Written::Missing) if names.time_field.is_some() => {
+            (Some(_), WrittenField::Missing) if names.time_field.is_some() => {
                 return faults.of_field(place, "time", &MISSING);
             }
             (Some(clock), time) => (

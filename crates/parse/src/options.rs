@@ -14,7 +14,7 @@ pub const PATH_CHARS_MAX: usize = 128;
 
 /// The format of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Format {
+pub enum BodyFormat {
     /// One item, or an array of items.
     Json,
     /// One item per line, without brackets and commas.
@@ -25,7 +25,7 @@ pub enum Format {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
     /// As objects with the fields of their kind.
-    Plain(Format),
+    Plain(BodyFormat),
     /// As one CloudEvent in its JSON format.
     CloudEvent,
     /// As an array of CloudEvents.

@@ -6,7 +6,7 @@
 use smallvec::SmallVec;
 
 use crate::clock::Clock;
-use crate::json::{Field, Written, each_member, field_of_json};
+use crate::json::{Field, WrittenField, each_member, field_of_json};
 
 /// Whether the name of a field is another spelling of a part of a path.
 pub type IsAlike = fn(&[u8], &str) -> bool;
@@ -17,8 +17,8 @@ pub fn value_at<'n, 'a>(
     members: impl Iterator<Item = (&'n [u8], &'a str)> + Clone,
     path: &str,
     is_alike: IsAlike,
-) -> Written<'a> {
-    let mut search = Search::new(path, None);
+) -> WrittenField<'a> {
+    let mut search = PathSearch::new(path, None);
     // No match is better than the path as one name, which is also the usual case.
     for (_, json) in members.clone().filter(|(name, _)| *name == path.as_bytes()) {
         search.keep(Rank::BEST, json);
@@ -36,7 +36,7 @@ pub fn value_at<'n, 'a>(
 /// deepest path, however many paths there are.
 #[inline]
 pub(crate) fn look_all<'s, 'l: 's, 'a: 's>(
-    searches: impl IntoIterator<Item = &'s mut Search<'l, 'a>>,
+    searches: impl IntoIterator<Item = &'s mut PathSearch<'l, 'a>>,
     name: &str,
     json: &'a str,
 ) -> bool {
@@ -97,23 +97,23 @@ impl Rank {
 }
 
 /// The search for one path in one object.
-pub(crate) struct Search<'l, 'a> {
+pub(crate) struct PathSearch<'l, 'a> {
     path: &'l str,
     /// For a time, which may be repeated if it is the same.
     clock: Option<Clock<'l>>,
     is_alike: Option<IsAlike>,
-    pub(crate) found: Written<'a>,
+    pub(crate) found: WrittenField<'a>,
     /// The rank of `found`.
     rank: Option<Rank>,
 }
 
-impl<'l, 'a> Search<'l, 'a> {
+impl<'l, 'a> PathSearch<'l, 'a> {
     pub(crate) fn new(path: &'l str, clock: Option<Clock<'l>>) -> Self {
         Self {
             path,
             clock,
             is_alike: None,
-            found: Written::Missing,
+            found: WrittenField::Missing,
             rank: None,
         }
     }
@@ -129,27 +129,27 @@ impl<'l, 'a> Search<'l, 'a> {
     /// Records a match of the whole path.
     fn keep(&mut self, rank: Rank, json: &'a str) {
         if self.rank.is_none_or(|best| rank < best) {
-            (self.found, self.rank) = (Written::Once(json), Some(rank));
+            (self.found, self.rank) = (WrittenField::Once(json), Some(rank));
         } else if self.rank == Some(rank) {
             match self.clock {
                 Some(clock) => clock.set(&mut self.found, json),
-                None => self.found = Written::Repeated,
+                None => self.found = WrittenField::Repeated,
             }
         }
     }
 
     pub(crate) fn field(&self) -> Field<'a> {
         match self.found {
-            Written::Missing => Field::Missing,
-            Written::Repeated => Field::Repeated,
-            Written::Once(json) => field_of_json(json),
+            WrittenField::Missing => Field::Missing,
+            WrittenField::Repeated => Field::Repeated,
+            WrittenField::Once(json) => field_of_json(json),
         }
     }
 }
 
 /// A search that has reached an object.
 struct Cursor<'s, 'l, 'a> {
-    search: &'s mut Search<'l, 'a>,
+    search: &'s mut PathSearch<'l, 'a>,
     /// The part of the path that the object must have.
     rest: &'l str,
     /// The rank of the part before `rest`.
@@ -232,9 +232,9 @@ mod tests {
         let value = value_at(members.clone(), "a.b.c", any_case);
         assert_eq!(value, value_at(members.rev(), "a.b.c", any_case));
         match value {
-            Written::Missing => "missing",
-            Written::Repeated => "repeated",
-            Written::Once(json) => json,
+            WrittenField::Missing => "missing",
+            WrittenField::Repeated => "repeated",
+            WrittenField::Once(json) => json,
         }
     }
 

@@ -7,10 +7,10 @@
 use std::ops::Range;
 
 /// The name and the JSON of a field whose value is a number, or a string without escapes.
-pub(crate) type Member<'a> = (&'a str, &'a str);
+pub(crate) type PlainField<'a> = (&'a str, &'a str);
 
 /// A position in a text.
-pub(crate) struct Scanner<'a> {
+pub(crate) struct PlainScanner<'a> {
     text: &'a str,
     at: usize,
 }
@@ -27,15 +27,15 @@ pub(crate) struct Plain<'a> {
 /// plain. Returns whether all are.
 #[inline]
 pub(crate) fn each_member<'a>(json: &'a str, mut take: impl FnMut(&'a str, &'a str)) -> bool {
-    let mut scanner = Scanner::new(json);
-    let read = scanner.members(Scanner::scalar, |name, json| {
+    let mut scanner = PlainScanner::new(json);
+    let read = scanner.members(PlainScanner::scalar, |name, json| {
         take(name, json);
         Some(())
     });
     read.is_some()
 }
 
-impl<'a> Scanner<'a> {
+impl<'a> PlainScanner<'a> {
     #[inline]
     pub(crate) fn new(text: &'a str) -> Self {
         Self { text, at: 0 }
@@ -47,7 +47,7 @@ impl<'a> Scanner<'a> {
     #[inline]
     pub(crate) fn nested_object(
         &mut self,
-        nested: &mut Vec<Member<'a>>,
+        nested: &mut Vec<PlainField<'a>>,
         mut take: impl FnMut(&'a str, &'a str, Range<usize>) -> Option<()>,
     ) -> Option<()> {
         let value = |scanner: &mut Self| {

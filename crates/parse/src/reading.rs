@@ -12,7 +12,7 @@ use std::ops::Range;
 use serde::de::MapAccess;
 use serde_json::value::RawValue;
 
-use self::members::{Members, Named, present};
+use self::members::{MembersReader, NamedMembers, present};
 use crate::clock::Clock;
 use crate::cloud_event::{Attributes, CloudEventParser};
 use crate::collector::ElementParser;
@@ -20,10 +20,10 @@ use crate::event::OTHER_TYPE;
 use crate::faults::{Faults, ItemLocation, MISSING, shortened};
 use crate::ignored::{Ignored, Sign, Suspect, is_reading_field};
 use crate::item::checked_id;
-use crate::json::{Field, Written, field_of_json, next_name};
+use crate::json::{Field, WrittenField, field_of_json, next_name};
 use crate::named::{checked_tenant, tenant_of};
-use crate::path::{Search, look_all};
-use crate::plain::{Member, Scanner};
+use crate::path::{PathSearch, look_all};
+use crate::plain::{PlainField, PlainScanner};
 use crate::posted::{PostedReading, find_rivals};
 use crate::zoned::without_zone;
 use crate::{FieldNames, Items, Mapping, Reason};
@@ -76,13 +76,13 @@ pub(crate) struct ReadingParser<'r> {
 pub(crate) struct ReadingFields<'a> {
     id: Field<'a>,
     tenant: Field<'a>,
-    time: Written<'a>,
-    revision: Written<'a>,
-    values: Written<'a>,
-    dimensions: Written<'a>,
+    time: WrittenField<'a>,
+    revision: WrittenField<'a>,
+    values: WrittenField<'a>,
+    dimensions: WrittenField<'a>,
     scanned: Scanned<'a>,
     /// The JSON at each path of the mapping: the values, then the dimensions.
-    mapped: Vec<Written<'a>>,
+    mapped: Vec<WrittenField<'a>>,
     attributes: Option<Box<Attributes<'a>>>,
     has_specversion: bool,
     /// The first unknown field.
@@ -95,7 +95,7 @@ pub(crate) struct ReadingFields<'a> {
 /// The members of `values` and `dimensions`, if the fast scanner has passed them already.
 #[derive(Default)]
 struct Scanned<'a> {
-    members: Vec<Member<'a>>,
+    members: Vec<PlainField<'a>>,
     values: Range<usize>,
     dimensions: Range<usize>,
 }
@@ -127,7 +127,7 @@ impl<'r> ReadingParser<'r> {
         let (tenant, id, time) = match (&mut self.cloud_events, &fields.attributes) {
             (Some(parser), Some(event)) => {
                 let (tenant, _) = parser.check(event, place, faults)?;
-                let time = present(fields.time).map_or(Written::Missing, |_| fields.time);
+                let time = present(fields.time).map_or(WrittenField::Missing, |_| fields.time);
                 (Some(tenant), Some(parser.id().to_owned().into()), time)
             }
             _ if fields.has_specversion && names.id_field.is_none() => {
@@ -144,7 +144,7 @@ impl<'r> ReadingParser<'r> {
             }
         };
         let time_ms = match time {
-            Written::Missing if names.time_field.is_some() => {
+            WrittenField::Missing if names.time_field.is_some() => {
                 faults.of_field(place, "time", &MISSING);
                 None
             }
@@ -179,7 +179,7 @@ impl ReadingRules<'_> {
 
     fn revision(
         &self,
-        revision: Written<'_>,
+        revision: WrittenField<'_>,
         place: ItemLocation,
         faults: &mut Faults<'_>,
     ) -> Option<u64> {
@@ -219,9 +219,9 @@ impl ReadingRules<'_> {
         keep: impl FnOnce(&VersionDraft<'_, Cow<'_, str>>) -> T,
     ) -> Option<T> {
         let values = &self.mapping.values;
-        let mut amounts = Named::new();
-        let mut texts = Named::new();
-        let mut reader = Members {
+        let mut amounts = NamedMembers::new();
+        let mut texts = NamedMembers::new();
+        let mut reader = MembersReader {
             place,
             faults,
             is_valid: true,
@@ -280,9 +280,10 @@ impl ElementParser for ReadingParser<'_> {
             "values",
             "dimensions",
         ];
-        let mut usual = usual.map(|path| Search::new(path, None));
-        let mut time = Search::new(names.path("time"), Some(self.rules.clock()));
-        let mut mapped = Vec::from_iter(mapping.paths().map(|(_, path)| Search::new(path, None)));
+        let mut usual = usual.map(|path| PathSearch::new(path, None));
+        let mut time = PathSearch::new(names.path("time"), Some(self.rules.clock()));
+        let mut mapped =
+            Vec::from_iter(mapping.paths().map(|(_, path)| PathSearch::new(path, None)));
         let mut fields = ReadingFields {
             attributes: self.cloud_events.as_ref().map(|_| Box::default()),
             ..ReadingFields::default()
@@ -298,7 +299,7 @@ impl ElementParser for ReadingParser<'_> {
             if look_all(searches, &name, json.get()) {
                 continue;
             }
-            if names.time_field.is_none() && time.found == Written::Missing {
+            if names.time_field.is_none() && time.found == WrittenField::Missing {
                 fields.ignored.note_time(name.clone(), json.get());
             }
             if mapping.reads_usual(&name) && is_reading_field(&name, json.get()) {
@@ -320,11 +321,11 @@ impl ElementParser for ReadingParser<'_> {
     }
 
     #[inline]
-    fn read_plain<'a>(&self, scanner: &mut Scanner<'a>) -> Option<ReadingFields<'a>> {
+    fn read_plain<'a>(&self, scanner: &mut PlainScanner<'a>) -> Option<ReadingFields<'a>> {
         self.is_usual.then_some(())?;
         let mut fields = ReadingFields::default();
-        let mut id = Written::Missing;
-        let mut tenant = Written::Missing;
+        let mut id = WrittenField::Missing;
+        let mut tenant = WrittenField::Missing;
         let scanned = &mut fields.scanned;
         scanned.members.reserve_exact(VALUES_MAX + DIMENSIONS_MAX);
         scanner.nested_object(&mut scanned.members, |name, json, members| {
@@ -344,15 +345,15 @@ impl ElementParser for ReadingParser<'_> {
                 _ => return None,
             };
             let is_first = matches!(
-                std::mem::replace(field, Written::Once(json)),
-                Written::Missing
+                std::mem::replace(field, WrittenField::Once(json)),
+                WrittenField::Missing
             );
             // Leave a duplicate or a wrong type to the general parser, which reports the error.
             let is_object = matches!(name, "values" | "dimensions");
             (is_first && is_object == json.starts_with('{')).then_some(())
         })?;
         for (field, written) in [(&mut fields.id, id), (&mut fields.tenant, tenant)] {
-            if let Written::Once(json) = written {
+            if let WrittenField::Once(json) = written {
                 *field = field_of_json(json);
             }
         }
@@ -380,7 +381,7 @@ impl ElementParser for ReadingParser<'_> {
         if let Some(revision) = revision.flatten() {
             self.places.push((place.index, revision > 0));
             for (is_found, field) in self.is_found.iter_mut().zip(&fields.mapped) {
-                *is_found |= !matches!(field, Written::Missing);
+                *is_found |= !matches!(field, WrittenField::Missing);
             }
         }
     }

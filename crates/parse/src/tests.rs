@@ -7,11 +7,11 @@ use proptest::prelude::*;
 use super::*;
 use headcount_model::{ItemHash, TenantItems, TenantName};
 
-pub(super) const JSON: Encoding = Encoding::Plain(Format::Json);
-pub(super) const NDJSON: Encoding = Encoding::Plain(Format::Ndjson);
+pub(super) const JSON: Encoding = Encoding::Plain(BodyFormat::Json);
+pub(super) const NDJSON: Encoding = Encoding::Plain(BodyFormat::Ndjson);
 
 pub(super) fn parse_items(
-    format: Format,
+    format: BodyFormat,
     body: &[u8],
     items_max: usize,
     invalid: Invalid<'_>,
@@ -21,11 +21,11 @@ pub(super) fn parse_items(
 }
 
 pub(super) fn parse_json(body: &[u8], items_max: usize) -> Result<Items, ParseError> {
-    parse_items(Format::Json, body, items_max, Invalid::RefusesAll)
+    parse_items(BodyFormat::Json, body, items_max, Invalid::RefusesAll)
 }
 
 pub(super) fn parse_ndjson(body: &[u8], items_max: usize) -> Result<Items, ParseError> {
-    parse_items(Format::Ndjson, body, items_max, Invalid::RefusesAll)
+    parse_items(BodyFormat::Ndjson, body, items_max, Invalid::RefusesAll)
 }
 
 pub(super) fn invalid(body: &str) -> Vec<(usize, String, String)> {
@@ -306,7 +306,12 @@ fn a_byte_order_mark_before_a_body_is_skipped() {
 }
 
 /// Parses a body and leaves out invalid items. Their errors may take `room` bytes.
-fn partly(format: Format, body: &[u8], items_max: usize, room: usize) -> Result<Items, ParseError> {
+fn partly(
+    format: BodyFormat,
+    body: &[u8],
+    items_max: usize,
+    room: usize,
+) -> Result<Items, ParseError> {
     let mut left = room;
     let mut take = |bytes: usize| {
         let rest = left.checked_sub(bytes);
@@ -326,7 +331,7 @@ fn places(items: &Items) -> Vec<(usize, &str)> {
 #[test]
 fn the_valid_items_of_a_body_come_without_the_others() {
     let body = br#"[{"id":[],"tenant":"a"},{"id":"1","tenant":"a"},7,{"id":"2","tenant":"a"},{}]"#;
-    let parsed = partly(Format::Json, body, 5, 1 << 20).expect("partly");
+    let parsed = partly(BodyFormat::Json, body, 5, 1 << 20).expect("partly");
     assert_eq!(parsed.tenants, items(&[("a", &["1", "2"])]).tenants);
     assert_eq!(parsed.count, 2);
     assert_eq!(
@@ -334,20 +339,23 @@ fn the_valid_items_of_a_body_come_without_the_others() {
         [(0, "/0/id"), (2, "/2"), (4, "/4/id"), (4, "/4/tenant")]
     );
     assert_eq!(
-        partly(Format::Json, body, 4, 1 << 20),
+        partly(BodyFormat::Json, body, 4, 1 << 20),
         Err(ParseError::TooMany(4)),
         "invalid items count towards the limit"
     );
-    assert_eq!(partly(Format::Json, body, 5, 300), Err(ParseError::NoRoom));
-    malformed(partly(Format::Json, b"[{}", 5, 1 << 20));
-    malformed(partly(Format::Json, b"\xff", 5, 1 << 20));
+    assert_eq!(
+        partly(BodyFormat::Json, body, 5, 300),
+        Err(ParseError::NoRoom)
+    );
+    malformed(partly(BodyFormat::Json, b"[{}", 5, 1 << 20));
+    malformed(partly(BodyFormat::Json, b"\xff", 5, 1 << 20));
     let half = br#"["\ud800",{"id":"1","tenant":"a"}]"#;
-    let parsed = partly(Format::Json, half, 5, 1 << 20).expect("partly");
+    let parsed = partly(BodyFormat::Json, half, 5, 1 << 20).expect("partly");
     assert_eq!((parsed.count, places(&parsed)), (1, vec![(0, "/0")]));
 
     let lines = b"\xef\xbb\xbf{\"id\":\"1\",\"tenant\":\"a\"}\n{\"id\":\n\n\xff\n[]\n\
         {\"id\":\"2\",\"tenant\":\"a\"} x\n";
-    let parsed = partly(Format::Ndjson, lines, 5, 1 << 20).expect("partly");
+    let parsed = partly(BodyFormat::Ndjson, lines, 5, 1 << 20).expect("partly");
     assert_eq!((parsed.count, parsed.tenants.len()), (1, 1));
     assert_eq!(places(&parsed), [(1, ""), (3, ""), (4, ""), (5, "")]);
     let details: Vec<_> = parsed.left_out.iter().map(|fault| &fault.detail).collect();
@@ -361,11 +369,11 @@ fn the_valid_items_of_a_body_come_without_the_others() {
         ]
     );
     assert_eq!(
-        partly(Format::Ndjson, lines, 4, 1 << 20),
+        partly(BodyFormat::Ndjson, lines, 4, 1 << 20),
         Err(ParseError::TooMany(4))
     );
     assert_eq!(
-        partly(Format::Ndjson, lines, 5, 200),
+        partly(BodyFormat::Ndjson, lines, 5, 200),
         Err(ParseError::NoRoom)
     );
 }
@@ -373,7 +381,7 @@ fn the_valid_items_of_a_body_come_without_the_others() {
 #[test]
 fn each_item_that_is_left_out_is_named_however_many() {
     let body = format!("[{}]", vec!["{}"; 3 * INVALID_ITEMS_MAX].join(","));
-    let parsed = partly(Format::Json, body.as_bytes(), 1_000, 1 << 20).expect("partly");
+    let parsed = partly(BodyFormat::Json, body.as_bytes(), 1_000, 1 << 20).expect("partly");
     assert_eq!(parsed.count, 0);
     assert_eq!(parsed.left_out.len(), 6 * INVALID_ITEMS_MAX);
 }
@@ -381,7 +389,7 @@ fn each_item_that_is_left_out_is_named_however_many() {
 proptest! {
     #[test]
     fn any_bytes_are_read_or_refused_without_a_panic(body: Vec<u8>) {
-        for format in [Format::Json, Format::Ndjson] {
+        for format in [BodyFormat::Json, BodyFormat::Ndjson] {
             let _ = parse_items(format, &body, 5, Invalid::RefusesAll);
             let _ = partly(format, &body, 5, 500);
         }
@@ -399,7 +407,7 @@ proptest! {
         let valid = items.iter().zip(&posted).filter(|(_, (_, id))| !id.is_empty());
         let valid: Vec<_> = valid.map(|(item, _)| item).collect();
         let body = serde_json::to_vec(&items).expect("JSON");
-        let parsed = partly(Format::Json, &body, 100, 1 << 20).expect("partly");
+        let parsed = partly(BodyFormat::Json, &body, 100, 1 << 20).expect("partly");
         let alone = parse_json(&serde_json::to_vec(&valid).expect("JSON"), 100).expect("valid");
         prop_assert_eq!(parsed.left_out.len(), posted.len() - alone.count);
         prop_assert_eq!((parsed.tenants, parsed.count), (alone.tenants, alone.count));

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Acceptance, Completes};
 use headcount_model::{
-    GroupedItems, ITEM_HASH_BYTES, ItemHash, NewBits, Partition, Shares, SolePartition,
+    GroupedItems, ITEM_HASH_BYTES, ItemHash, NewBits, Partition, PostShares, SolePartition,
     TenantItems, item_count,
 };
 
@@ -112,7 +112,7 @@ impl Batch {
         id: BatchId,
         accepted_at_ms: u64,
         posts: impl ExactSizeIterator<Item = GroupedItems>,
-    ) -> (Self, Shares) {
+    ) -> (Self, PostShares) {
         let is_shared = posts.len() > 1;
         let (items, shares) = GroupedItems::merge(posts);
         let batch = Self {

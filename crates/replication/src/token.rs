@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use thiserror::Error;
 
 use crate::{Epoch, Requirement, Sequence, is_sequence};
-use headcount_model::{Fields, Malformed, Partition};
+use headcount_model::{FieldReader, Malformed, Partition};
 
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 1 + 16;
@@ -111,7 +111,7 @@ impl Token {
         if crc32fast::hash(body) != u32::from_le_bytes(*checksum) {
             return Err(TokenError::Damaged);
         }
-        let mut fields = Fields(body);
+        let mut fields = FieldReader(body);
         let [version] = fields.take()?;
         if version != VERSION {
             return Err(TokenError::Version(version));

@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use reqwest::{RequestBuilder, Response, Url};
 
-use crate::failure::{Problem, Refusal, RequestFailure};
+use crate::failure::{ErrorResponse, ProblemDetails, RequestFailure};
 use crate::pool::ConnectionPool;
 use crate::proof::{Answered, Proof};
 use headcount_auth::{BODY_HEADER, ClusterSecret, Exchange, RequestHead, body_hash};
@@ -39,7 +39,7 @@ const SIGNED_AGAIN_MAX: usize = 3;
 
 /// A request to send.
 #[derive(Debug, Clone)]
-pub(crate) enum Sent {
+pub(crate) enum OutgoingRequest {
     Get,
     Post(Bytes),
 }
@@ -109,7 +109,7 @@ impl Address {
     pub(crate) async fn ask<A: Message>(
         &self,
         path: &str,
-        sent: Sent,
+        sent: OutgoingRequest,
         timeout: Duration,
     ) -> Result<A, RequestFailure> {
         decode(&self.fetch(path, sent, timeout).await?)
@@ -119,7 +119,7 @@ impl Address {
     pub(crate) async fn fetch(
         &self,
         path: &str,
-        sent: Sent,
+        sent: OutgoingRequest,
         timeout: Duration,
     ) -> Result<Bytes, RequestFailure> {
         let asked = async {
@@ -134,7 +134,11 @@ impl Address {
     }
 
     /// Sends a request. Returns the response, whose body is streamed, once its head has arrived.
-    pub(crate) async fn open(&self, path: &str, sent: Sent) -> Result<Response, RequestFailure> {
+    pub(crate) async fn open(
+        &self,
+        path: &str,
+        sent: OutgoingRequest,
+    ) -> Result<Response, RequestFailure> {
         let answered = self.send(path, sent).await?;
         answered.check(None)?;
         Ok(answered.response)
@@ -149,7 +153,7 @@ impl Address {
     ) -> Result<A, ForwardError> {
         let not_taken = |failure: RequestFailure| ForwardError::NotTaken(failure.detail());
         let unknown = |failure: RequestFailure| ForwardError::Unknown(failure.detail());
-        let sent = Sent::Post(body);
+        let sent = OutgoingRequest::Post(body);
         let attempt = || async {
             let (request, exchange) = self.request(path, &sent).map_err(not_taken)?;
             match request.send().await {
@@ -175,7 +179,7 @@ impl Address {
     }
 
     /// Sends an idempotent request. Returns a successful response once its head has arrived.
-    async fn send(&self, path: &str, sent: Sent) -> Result<Answered, RequestFailure> {
+    async fn send(&self, path: &str, sent: OutgoingRequest) -> Result<Answered, RequestFailure> {
         let attempt = || self.send_once(path, &sent);
         let answered = self.retry_on_challenge(attempt).await?;
         if answered.response.status().is_success() {
@@ -201,7 +205,11 @@ impl Address {
         }
     }
 
-    async fn send_once(&self, path: &str, sent: &Sent) -> Result<Answered, RequestFailure> {
+    async fn send_once(
+        &self,
+        path: &str,
+        sent: &OutgoingRequest,
+    ) -> Result<Answered, RequestFailure> {
         let (request, exchange) = self.request(path, sent)?;
         let (response, exchange) = match request.send().await {
             // The node closed the connection, after it was idle for too long or because of a
@@ -220,14 +228,14 @@ impl Address {
     fn request(
         &self,
         path: &str,
-        sent: &Sent,
+        sent: &OutgoingRequest,
     ) -> Result<(RequestBuilder, Option<Exchange>), RequestFailure> {
         let inner = &self.inner;
         let url = inner.base.join(path.trim_start_matches('/'));
         let url = url.map_err(|error| RequestFailure::unreachable(error.to_string()))?;
         let (method, mut request, body) = match sent {
-            Sent::Get => ("GET", inner.http.get(url), None),
-            Sent::Post(body) => {
+            OutgoingRequest::Get => ("GET", inner.http.get(url), None),
+            OutgoingRequest::Post(body) => {
                 let request = inner.http.post(url).body(body.clone());
                 let request = request.header(CONTENT_TYPE, "application/json");
                 ("POST", request, Some(body))
@@ -270,7 +278,7 @@ async fn refusal(mut response: Response, has_secret: bool) -> RequestFailure {
         Ok(body) => body,
         Err(failure) => return failure,
     };
-    let problem: Option<Problem> = serde_json::from_slice(&body).ok();
+    let problem: Option<ProblemDetails> = serde_json::from_slice(&body).ok();
     match problem {
         Some(problem) if problem.kind == BUSY_PROBLEM => RequestFailure::Answer(QueryError::Busy),
         Some(problem) if problem.kind == STORE_PROBLEM => {
@@ -281,7 +289,7 @@ async fn refusal(mut response: Response, has_secret: bool) -> RequestFailure {
         } else {
             "it requires the cluster's secret; name its file in cluster-secret-file"
         }),
-        problem => RequestFailure::Refused(Box::new(Refusal { status, problem })),
+        problem => RequestFailure::Refused(Box::new(ErrorResponse { status, problem })),
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use crate::address::{Address, Sent};
+use crate::address::{Address, OutgoingRequest};
 use crate::counter::parts;
 use crate::failure::{BackupFailure, RequestFailure};
 use headcount_auth::ClusterSecret;
@@ -61,7 +61,10 @@ impl<'a> BackupClient<'a> {
         // A coordinator has no local secret, and needs none.
         let secret = self.secret().await;
         let address = Address::of_operator(self.url, secret.as_ref().ok())?;
-        let failure = match address.ask(BACKUP_PLAN_PATH, Sent::Get, PLAN_TIMEOUT).await {
+        let failure = match address
+            .ask(BACKUP_PLAN_PATH, OutgoingRequest::Get, PLAN_TIMEOUT)
+            .await
+        {
             Ok(plan) => return Ok(plan),
             Err(failure) if failure.is_not_found() => {
                 return Err(ClientError::Coordinator(NO_PLAN.to_owned()).into());
@@ -80,7 +83,7 @@ impl<'a> BackupClient<'a> {
     /// If the URL is invalid, or the node refuses or does not answer.
     pub async fn backup(self, request: &BackupRequest) -> Result<SnapshotStream, BackupFailure> {
         let address = Address::of_operator(self.url, Some(&self.secret().await?))?;
-        let sent = Sent::Post(Bytes::from(request.encode()));
+        let sent = OutgoingRequest::Post(Bytes::from(request.encode()));
         let mut waits = 0..BUSY_PAUSES_MAX;
         let begun = loop {
             match timeout(BEGIN_TIMEOUT, address.open(BACKUP_PATH, sent.clone())).await {
@@ -99,7 +102,7 @@ impl<'a> BackupClient<'a> {
     /// As for [`Self::backup`].
     pub async fn report(self, taken_at_ms: u64) -> Result<(), BackupFailure> {
         let address = Address::of_operator(self.url, Some(&self.secret().await?))?;
-        let sent = Sent::Post(Bytes::from(BackupDone { taken_at_ms }.encode()));
+        let sent = OutgoingRequest::Post(Bytes::from(BackupDone { taken_at_ms }.encode()));
         address
             .fetch(BACKUP_DONE_PATH, sent, REPORT_TIMEOUT)
             .await?;
@@ -117,7 +120,9 @@ impl<'a> BackupClient<'a> {
 /// Reads the secret file that the node writes for local operators.
 async fn local_secret(url: &str) -> Result<ClusterSecret, BackupFailure> {
     let address = Address::of_operator(url, None)?;
-    let file = address.ask(BACKUP_PATH, Sent::Get, SECRET_TIMEOUT).await;
+    let file = address
+        .ask(BACKUP_PATH, OutgoingRequest::Get, SECRET_TIMEOUT)
+        .await;
     let SecretFile { secret_file } = file?;
     let unreadable = |why: String| {
         BackupFailure::from(ClientError::Coordinator(format!(

@@ -12,7 +12,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-use crate::address::{Address, Sent};
+use crate::address::{Address, OutgoingRequest};
 use crate::backup::{BackupClient, PLAN_TIMEOUT};
 use crate::failure::BackupFailure;
 use crate::pool::ConnectionPool;
@@ -110,6 +110,8 @@ async fn coordinator_plan(
 ) -> Option<BackupPlan> {
     let pool = ConnectionPool::pinned(host, address).ok()?;
     let node = Address::of(None, url, secret.cloned(), &pool).ok()?;
-    let plan = node.ask(BACKUP_PLAN_PATH, Sent::Get, PLAN_TIMEOUT).await;
+    let plan = node
+        .ask(BACKUP_PLAN_PATH, OutgoingRequest::Get, PLAN_TIMEOUT)
+        .await;
     plan.ok().filter(|plan| !has_own_stores(plan))
 }

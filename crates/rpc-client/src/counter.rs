@@ -29,7 +29,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::address::{ANSWER_GRACE, Address, Sent, decode};
+use crate::address::{ANSWER_GRACE, Address, OutgoingRequest, decode};
 use crate::failure::RequestFailure;
 use crate::known::KnownCoverage;
 use crate::lanes::{Batchers, GroupedRead, Recipient};
@@ -42,7 +42,7 @@ use headcount_model::Growth;
 use headcount_replication::{CounterName, Requirement};
 use headcount_rpc::messages::{
     CountsAnswers, CountsGroup, ERASURE_PATH, Expired, GROWTH_PATH, GroupPart, GroupedQuery,
-    Message, Outcome, Request, SNAPSHOT_PATH, STATUS_PATH, WAIT_MAX,
+    Message, QueryOutcome, Request, SNAPSHOT_PATH, STATUS_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
     Answer, Answering, Answers, CountsQuery, ERASURE_TIMEOUT, ErasureReply, ErasureRequest, Peer,
@@ -255,7 +255,7 @@ impl RemoteCounter {
         let Some(outcome) = reply.unwrap_or(Err(RequestFailure::TimedOut))? else {
             return Ok(None);
         };
-        let outcome: Outcome<Q::Value> = decode(outcome.bytes())?;
+        let outcome: QueryOutcome<Q::Value> = decode(outcome.bytes())?;
         let answer = Result::from(outcome).map_err(RequestFailure::Answer)?;
         checked(query, answer).map(Some)
     }
@@ -272,7 +272,7 @@ impl RemoteCounter {
             wait,
             ..requirement.clone()
         };
-        let sent = Sent::Post(encode_request(query, requirement).into());
+        let sent = OutgoingRequest::Post(encode_request(query, requirement).into());
         let address = self.address.clone();
         let (mut answer, answered) = oneshot::channel();
         #[expect(
@@ -371,14 +371,16 @@ impl Replica for RemoteCounter {
     }
 
     fn status(&self) -> BoxFuture<'_, Result<Status, QueryError>> {
-        let status = self.address.ask(STATUS_PATH, Sent::Get, ANSWER_GRACE);
+        let status = self
+            .address
+            .ask(STATUS_PATH, OutgoingRequest::Get, ANSWER_GRACE);
         status
             .map(|status| status.map_err(RequestFailure::into))
             .boxed()
     }
 
     fn erasure(&self, request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
-        let sent = Sent::Post(request.encode().into());
+        let sent = OutgoingRequest::Post(request.encode().into());
         let reply = self.address.ask(ERASURE_PATH, sent, ERASURE_TIMEOUT);
         reply
             .map(|reply| reply.map_err(RequestFailure::into))
@@ -386,7 +388,9 @@ impl Replica for RemoteCounter {
     }
 
     fn growth(&self) -> BoxFuture<'_, Result<Growth, QueryError>> {
-        let growth = self.address.ask(GROWTH_PATH, Sent::Get, ANSWER_GRACE);
+        let growth = self
+            .address
+            .ask(GROWTH_PATH, OutgoingRequest::Get, ANSWER_GRACE);
         growth
             .map(|growth| growth.map_err(RequestFailure::into))
             .boxed()
@@ -398,7 +402,7 @@ impl Peer for RemoteCounter {
         async move {
             let begun = timeout(
                 SNAPSHOT_TIMEOUT,
-                self.address.open(SNAPSHOT_PATH, Sent::Get),
+                self.address.open(SNAPSHOT_PATH, OutgoingRequest::Get),
             );
             let response = begun.await.unwrap_or(Err(RequestFailure::TimedOut))?;
             Ok(parts(response))

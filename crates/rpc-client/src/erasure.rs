@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
-use crate::address::{Address, Sent};
+use crate::address::{Address, OutgoingRequest};
 use crate::failure::RequestFailure;
 use crate::pool::ConnectionPool;
 use headcount_auth::ClusterSecret;
@@ -68,7 +68,7 @@ impl ErasureNotifier for ErasureClient {
     ) -> BoxFuture<'a, Result<(), String>> {
         async move {
             let address = self.address(url).map_err(|error| error.to_string())?;
-            let sent = Sent::Post(notice.encode().into());
+            let sent = OutgoingRequest::Post(notice.encode().into());
             match address
                 .ask::<ErasureNotice>(ERASED_PATH, sent, timeout)
                 .await

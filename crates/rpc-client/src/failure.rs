@@ -16,7 +16,7 @@ pub(crate) enum RequestFailure {
     /// The time is up. A longer wait might have helped.
     TimedOut,
     /// The response has an error status, which no [`QueryError`] stands for.
-    Refused(Box<Refusal>),
+    Refused(Box<ErrorResponse>),
     /// The two sides do not share a cluster secret.
     Untrusted(&'static str),
     /// Any other failure.
@@ -25,15 +25,15 @@ pub(crate) enum RequestFailure {
 
 /// A response with an error status.
 #[derive(Debug, Clone)]
-pub(crate) struct Refusal {
+pub(crate) struct ErrorResponse {
     pub status: u16,
     /// A proxy sends none.
-    pub problem: Option<Problem>,
+    pub problem: Option<ProblemDetails>,
 }
 
 /// Problem details (RFC 9457), decoded from a response.
 #[derive(Debug, Clone, serde::Deserialize)]
-pub(crate) struct Problem {
+pub(crate) struct ProblemDetails {
     #[serde(rename = "type")]
     pub kind: String,
     pub detail: String,
@@ -42,7 +42,7 @@ pub(crate) struct Problem {
     code: serde_json::Value,
 }
 
-impl Refusal {
+impl ErrorResponse {
     fn obstacle(&self) -> BackupObstacle {
         let by_status = match self.status {
             408 | 429 => BackupObstacle::Outage,
@@ -154,7 +154,7 @@ mod tests {
         let kind = format!("urn:headcount:problem:{kind}");
         let problem = json!({"type": kind, "code": code, "detail": detail});
         let problem = serde_json::from_value(problem).ok();
-        RequestFailure::Refused(Box::new(Refusal { status, problem })).into()
+        RequestFailure::Refused(Box::new(ErrorResponse { status, problem })).into()
     }
 
     #[test]

@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use crate::address::{ANSWER_GRACE, Address, Sent};
+use crate::address::{ANSWER_GRACE, Address, OutgoingRequest};
 use crate::failure::RequestFailure;
-use crate::query_batcher::{Flush, Lane, QueryBatcher, Size};
+use crate::query_batcher::{Flush, GroupLane, GroupSize, QueryBatcher};
 use crate::stragglers::Stragglers;
 use headcount_replication::CounterName;
 use headcount_rpc::messages::{
@@ -106,21 +106,21 @@ pub(crate) struct CountsLane {
     to: Recipient,
 }
 
-impl Lane for CountsLane {
+impl GroupLane for CountsLane {
     type Query = (CounterName, Request<CountsQuery>);
     type Reply = Result<Answer<Counts>, QueryError>;
 
     const IN_FLIGHT_MAX: usize = 1;
 
-    fn size((_, request): &Self::Query) -> Size {
-        Size {
+    fn size((_, request): &Self::Query) -> GroupSize {
+        GroupSize {
             request: request.requirement.batches.iter().count(),
             response: request.query.0.len(),
         }
     }
 
-    fn size_max(&self) -> Size {
-        Size {
+    fn size_max(&self) -> GroupSize {
+        GroupSize {
             request: GROUP_EPOCHS_MAX,
             response: match self.to {
                 Recipient::Counter => GROUP_TENANTS_MAX,
@@ -141,7 +141,7 @@ impl Lane for CountsLane {
             }
             Recipient::Node => (NODE_COUNTS_PATH, NodeCountsGroup(group).encode()),
         };
-        let sent = Sent::Post(body.into());
+        let sent = OutgoingRequest::Post(body.into());
         let CountsAnswers(answers) = self.address.ask(path, sent, ANSWER_GRACE).await?;
         let mut both = queries.iter().zip(&answers);
         let fit = both.all(|(query, answer)| {
@@ -173,7 +173,7 @@ pub(crate) struct GroupedRead {
     pub permit: OwnedSemaphorePermit,
 }
 
-impl Lane for ReadLane {
+impl GroupLane for ReadLane {
     type Query = GroupedRead;
     /// The encoded outcome, or `None` if the caller must send the query alone.
     type Reply = Option<GroupPart>;
@@ -181,8 +181,8 @@ impl Lane for ReadLane {
     // Waiting for an earlier group would add a round trip. A counter's permits run out first.
     const IN_FLIGHT_MAX: usize = 256;
 
-    fn size(read: &GroupedRead) -> Size {
-        Size {
+    fn size(read: &GroupedRead) -> GroupSize {
+        GroupSize {
             request: read.encoded.bytes().len(),
             response: match read.subject {
                 Subject::Listing { limit } => limit,
@@ -191,8 +191,8 @@ impl Lane for ReadLane {
         }
     }
 
-    fn size_max(&self) -> Size {
-        Size {
+    fn size_max(&self) -> GroupSize {
+        GroupSize {
             request: QUERIES_BYTES_MAX,
             response: NODE_GROUP_TENANTS_MAX,
         }
@@ -212,7 +212,7 @@ impl Lane for ReadLane {
             .into_iter()
             .map(|read| (read.encoded, (read.stragglers, read.subject, read.permit)))
             .unzip();
-        let sent = Sent::Post(ReadGroup(queries).encode().into());
+        let sent = OutgoingRequest::Post(ReadGroup(queries).encode().into());
         let started = Instant::now();
         let ReadGroup(outcomes) = self.address.ask(self.path, sent, timeout).await?;
         if outcomes.len() != reads.len() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::address::{Address, Sent};
+use crate::address::{Address, OutgoingRequest};
 use crate::failure::refused;
 use headcount_auth::ClusterSecret;
 use headcount_client::ClientError;
@@ -36,7 +36,7 @@ impl LossClient {
     /// # Errors
     /// If the coordinator does not answer, or can't make a plan.
     pub async fn plan(&self) -> Result<LossPlan, ClientError> {
-        self.ask(Sent::Get).await
+        self.ask(OutgoingRequest::Get).await
     }
 
     /// Accepts what `request` names. Returns the state of the counters afterwards.
@@ -45,10 +45,10 @@ impl LossClient {
     /// If the request is rejected, or its outcome is unknown. The same request may be sent again.
     pub async fn accept(&self, request: &LossRequest) -> Result<LossReceipt, ClientError> {
         let body = Bytes::from(request.encode());
-        self.ask(Sent::Post(body)).await
+        self.ask(OutgoingRequest::Post(body)).await
     }
 
-    async fn ask<A: Message>(&self, sent: Sent) -> Result<A, ClientError> {
+    async fn ask<A: Message>(&self, sent: OutgoingRequest) -> Result<A, ClientError> {
         let answer = self.address.ask(LOSS_PATH, sent, TIMEOUT).await;
         answer.map_err(refused)
     }

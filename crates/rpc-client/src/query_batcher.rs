@@ -1,4 +1,4 @@
-//! Collects queries into groups, and sends each group as one request. A [`Lane`] defines what a
+//! Collects queries into groups, and sends each group as one request. A [`GroupLane`] defines what a
 //! group holds and how it is sent.
 //!
 //! Invariant: groups, requests in flight and the queue are bounded. A query is not sent if its
@@ -28,7 +28,7 @@ const QUEUE_MAX: usize = 1_024;
 const ABANDONED_GRACE: Duration = Duration::from_secs(1);
 
 /// One kind of group.
-pub(crate) trait Lane: Send + Sync + 'static {
+pub(crate) trait GroupLane: Send + Sync + 'static {
     type Query: Send;
     type Reply: Send;
 
@@ -36,10 +36,10 @@ pub(crate) trait Lane: Send + Sync + 'static {
     const IN_FLIGHT_MAX: usize;
 
     /// What `query` adds to a group.
-    fn size(query: &Self::Query) -> Size;
+    fn size(query: &Self::Query) -> GroupSize;
 
     /// The limits of a group with several queries.
-    fn size_max(&self) -> Size;
+    fn size_max(&self) -> GroupSize;
 
     /// Sends a group. Returns a reply for each query, in order.
     fn send(
@@ -50,7 +50,7 @@ pub(crate) trait Lane: Send + Sync + 'static {
 
 /// The size of a query or a group, in units that its lane chooses.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Size {
+pub(crate) struct GroupSize {
     pub request: usize,
     pub response: usize,
 }
@@ -67,7 +67,7 @@ pub(crate) enum Flush {
     After(Duration),
 }
 
-struct PendingQuery<L: Lane> {
+struct PendingQuery<L: GroupLane> {
     query: L::Query,
     reply: oneshot::Sender<Result<L::Reply, RequestFailure>>,
 }
@@ -83,14 +83,14 @@ impl Wake for FlushSignal {
 }
 
 /// The sending end of a batcher. Its task ends when it is dropped.
-pub(crate) struct QueryBatcher<L: Lane> {
+pub(crate) struct QueryBatcher<L: GroupLane> {
     queue: mpsc::Sender<PendingQuery<L>>,
     flush: Flush,
     signal: Waker,
     _alive: oneshot::Receiver<()>,
 }
 
-impl<L: Lane> QueryBatcher<L> {
+impl<L: GroupLane> QueryBatcher<L> {
     pub(crate) fn start(lane: L, flush: Flush, supervisor: &Supervisor) -> Self {
         let (queue, queued) = mpsc::channel(QUEUE_MAX);
         let (mut owner, alive) = oneshot::channel();
@@ -130,7 +130,7 @@ impl<L: Lane> QueryBatcher<L> {
     }
 }
 
-async fn run<L: Lane>(
+async fn run<L: GroupLane>(
     lane: L,
     flush: Flush,
     signal: Arc<FlushSignal>,
@@ -168,12 +168,12 @@ async fn run<L: Lane>(
 
 /// Builds a group from `first` and as many queued queries as fit, skipping cancelled queries. Also
 /// returns the query that did not fit.
-fn gather<L: Lane>(
+fn gather<L: GroupLane>(
     first: PendingQuery<L>,
-    max: Size,
+    max: GroupSize,
     mut next: impl FnMut() -> Option<PendingQuery<L>>,
 ) -> (Vec<PendingQuery<L>>, Option<PendingQuery<L>>) {
-    let mut total = Size::default();
+    let mut total = GroupSize::default();
     let mut group = Vec::new();
     let mut candidate = Some(first);
     while let Some(pending) = candidate {
@@ -196,7 +196,7 @@ fn gather<L: Lane>(
 }
 
 /// Sends a group, and gives each caller its reply.
-async fn exchange<L: Lane>(lane: &L, group: Vec<PendingQuery<L>>) {
+async fn exchange<L: GroupLane>(lane: &L, group: Vec<PendingQuery<L>>) {
     let (queries, mut callers): (Vec<_>, Vec<_>) = group
         .into_iter()
         .map(|pending| (pending.query, pending.reply))
@@ -235,17 +235,17 @@ mod tests {
     /// Replies to each query with the number of queries in its group.
     struct Counting;
 
-    impl Lane for Counting {
+    impl GroupLane for Counting {
         type Query = (usize, usize);
         type Reply = usize;
 
         const IN_FLIGHT_MAX: usize = 2;
 
-        fn size(&(request, response): &Self::Query) -> Size {
-            Size { request, response }
+        fn size(&(request, response): &Self::Query) -> GroupSize {
+            GroupSize { request, response }
         }
 
-        fn size_max(&self) -> Size {
+        fn size_max(&self) -> GroupSize {
             Self::size(&(10, 2_000))
         }
 

@@ -28,7 +28,7 @@ pub type Sorted = Box<dyn Iterator<Item = io::Result<Vec<u8>>>>;
 type Slot = (u64, Range<usize>);
 
 /// Collects records, and returns them sorted.
-pub struct Sorter<'a> {
+pub struct RecordSorter<'a> {
     scratch: &'a Path,
     bytes_max: usize,
     arena: Vec<u8>,
@@ -38,7 +38,7 @@ pub struct Sorter<'a> {
     runs: Vec<Range<u64>>,
 }
 
-impl<'a> Sorter<'a> {
+impl<'a> RecordSorter<'a> {
     /// Records beyond `bytes_max` spill into the folder `scratch`.
     pub fn new(scratch: &'a Path, bytes_max: usize) -> Self {
         Self {

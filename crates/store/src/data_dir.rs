@@ -18,7 +18,7 @@ use crate::StoreError;
 use crate::fs::dir_lock::{DirLock, LOCK, SharedHold};
 use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{DiskFile, Files, TEMPORARY};
-use crate::util::bytes::{Format, append_checksum};
+use crate::util::bytes::{FileSignature, append_checksum};
 
 /// The name of the only counter of `serve`. Counters behind a broker must not use this name.
 pub const LOCAL_COUNTER: &str = "local";
@@ -27,7 +27,7 @@ const IDENTITY: &str = "IDENTITY";
 pub(super) const MANIFEST: &str = "MANIFEST";
 /// The only entry in the root directory of an empty file system.
 const LOST_AND_FOUND: &str = "lost+found";
-const FORMAT: Format = Format {
+const FORMAT: FileSignature = FileSignature {
     magic: b"HCOUNTID",
     version: 1,
     what: "an identity",

@@ -43,7 +43,7 @@ use headcount_model::{
     AskedItems, FoundItems, GroupName, Growth, ItemHash, MeterAnswer, MeterQuestion, NewBits,
     PurgeProgress, TenantItems, TenantName, TenantRange,
 };
-use headcount_replication::{BatchId, KeptGeneration, Position, Verdict};
+use headcount_replication::{BatchId, BatchVerdict, KeptGeneration, Position};
 
 /// Disk space and memory that a store uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -129,7 +129,7 @@ pub trait Store: Send + 'static {
 
     /// Checks a batch against the position, including staged records. If the position cannot be
     /// read, here or in [`record`](Self::record), the next commit fails.
-    fn judge(&self, id: BatchId, checksum: u32) -> Verdict;
+    fn judge(&self, id: BatchId, checksum: u32) -> BatchVerdict;
 
     /// Records a batch as applied.
     fn record(&mut self, id: BatchId, checksum: u32);
@@ -235,7 +235,7 @@ pub trait Store: Send + 'static {
 }
 
 /// A tenant with its count.
-pub type TenantCount = (TenantName, u64);
+pub type StoredCount = (TenantName, u64);
 
 /// A group of any kind with the number of its keys.
 pub type GroupCount = (GroupName, u64);
@@ -408,7 +408,7 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         range: &TenantRange,
-    ) -> PendingRead<Vec<TenantCount>>;
+    ) -> PendingRead<Vec<StoredCount>>;
 
     /// Begins to read the usage of tenants in the commit of `committed`, a guard that this reader
     /// returned. The read itself is short: a long scan is returned for the caller to run. Counting

@@ -15,13 +15,13 @@ use hashbrown::HashSet;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use headcount_model::{
-    AskedItems, FoundItems, GroupKind, GroupName, Growth, Horizon, ItemHash, Measure, MeterAnswer,
+    AskedItems, FoundItems, GroupKind, GroupName, Growth, Horizon, ItemHash, MeterAnswer,
     MeterQuestion, Miss, NewBits, PurgeProgress, TenantItems, TenantName, TenantRange, Usage,
-    UsageKind,
+    UsageKind, UsageMeasure,
 };
-use headcount_replication::{BatchId, KeptGeneration, Position, Verdict};
+use headcount_replication::{BatchId, BatchVerdict, KeptGeneration, Position};
 
-use crate::disk::chunk::record::{Change, Record};
+use crate::disk::chunk::record::{ReadingRecord, RecordChange};
 use crate::disk::memtable::meters::Meters;
 use crate::disk::meters::answer::Begun;
 use crate::disk::meters::records::Records;
@@ -29,11 +29,11 @@ use crate::disk::meters::staged::is_correction;
 use crate::disk::totals::cache::TotalsCache;
 use crate::state::growth_sample::GrowthSample;
 use crate::state::key_totals::KeyTotals;
-use crate::state::tenants::{Tenants, TenantsCopy};
+use crate::state::tenants::{TenantTable, TenantsCopy};
 use crate::usage::{MayContinue, Scan, UsageOf};
 use crate::{
     AllCounts, CommittedState, KEY_BYTES, Key, PendingRead, Snapshot, Store, StoreError,
-    StoreReader, StoreStats, TenantCount, WriteBatch,
+    StoreReader, StoreStats, StoredCount, WriteBatch,
 };
 
 /// Maximum number of items of a tenant that a snapshot returns at once.
@@ -70,13 +70,18 @@ struct Shared {
 
 /// All committed items. The items of an erased tenant are removed immediately.
 struct Items {
-    tenants: Tenants,
+    tenants: TenantTable,
     keys: HashSet<Key>,
-    readings: BTreeMap<(TenantName, ItemHash), Record>,
+    readings: BTreeMap<(TenantName, ItemHash), ReadingRecord>,
 }
 
 /// Adds a reading to the record of its id. Returns whether the record changed.
-fn add_reading(record: &mut Record, group: &GroupName, hash: ItemHash, horizon: Horizon) -> bool {
+fn add_reading(
+    record: &mut ReadingRecord,
+    group: &GroupName,
+    hash: ItemHash,
+    horizon: Horizon,
+) -> bool {
     group.reading().is_some_and(|(version, id)| {
         let id = id
             .filter(|id| ItemHash::of_id(id) == hash)
@@ -108,7 +113,7 @@ impl Items {
             .sorted()
             .into_iter()
             .filter(|group| !is_gone(&group.tenant));
-        self.tenants = Tenants::with_capacity(0);
+        self.tenants = TenantTable::with_capacity(0);
         self.keys.clear();
         self.readings.retain(|(tenant, _), _| !is_gone(tenant));
         for group in kept {
@@ -127,7 +132,12 @@ impl Items {
         let mut meters = Meters::default();
         for ((tenant, hash), record) in &self.readings {
             let id = (tenant.clone(), *hash);
-            meters.apply(&Change::new(id, Record::default(), record.clone(), horizon));
+            meters.apply(&RecordChange::new(
+                id,
+                ReadingRecord::default(),
+                record.clone(),
+                horizon,
+            ));
         }
         meters
     }
@@ -163,7 +173,7 @@ impl Items {
     ) -> Usage {
         let mut usage = Usage::none_in(period, *shape);
         let read = match shape {
-            UsageKind::Cohorts => period.read_by(Measure::New),
+            UsageKind::Cohorts => period.read_by(UsageMeasure::New),
             UsageKind::Plain | UsageKind::Rolling(_) => period.read_by(*measure),
         };
         let mut places = BTreeMap::<ItemHash, BTreeSet<usize>>::new();
@@ -188,7 +198,7 @@ impl Items {
             let is_new = |at: usize| places.first() == Some(&at);
             let cohort = |first| (first..=last).map(move |at| is_new(first) && has(at, at));
             let counted = match (measure, shape) {
-                (Measure::New, _) => Vec::from_iter((1..=last).map(is_new)),
+                (UsageMeasure::New, _) => Vec::from_iter((1..=last).map(is_new)),
                 (_, UsageKind::Cohorts) => (1..=last).flat_map(cohort).collect(),
                 _ => (window..=last).map(|at| has(at + 1 - window, at)).collect(),
             };
@@ -222,7 +232,7 @@ impl Default for MemoryStore {
             shared: Arc::new(Shared {
                 committed: RwLock::new(CommittedState::default()),
                 items: RwLock::new(Items {
-                    tenants: Tenants::with_capacity(0),
+                    tenants: TenantTable::with_capacity(0),
                     keys: HashSet::new(),
                     readings: BTreeMap::new(),
                 }),
@@ -348,7 +358,7 @@ impl Store for MemoryStore {
         std::mem::take(&mut self.misses)
     }
 
-    fn judge(&self, id: BatchId, checksum: u32) -> Verdict {
+    fn judge(&self, id: BatchId, checksum: u32) -> BatchVerdict {
         self.position.judge(id, checksum)
     }
 
@@ -517,7 +527,7 @@ impl StoreReader for MemoryReader {
         &self,
         _: &RwLockReadGuard<'_, CommittedState>,
         range: &TenantRange,
-    ) -> PendingRead<Vec<TenantCount>> {
+    ) -> PendingRead<Vec<StoredCount>> {
         let items = self.shared.items.read();
         let is_before = |name: &str| range.begins_after(name);
         let mut listed = items.tenants.list(is_before, usize::MAX);
@@ -565,8 +575,8 @@ impl StoreReader for MemoryReader {
             .iter()
             .map(|tenant| items.usage(tenant, asked));
         let each = each.map(|usage| match asked.measure {
-            Measure::Distinct => usage,
-            Measure::New => Usage {
+            UsageMeasure::Distinct => usage,
+            UsageMeasure::New => Usage {
                 sightings: committed.sightings(),
                 ..usage
             },

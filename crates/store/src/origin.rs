@@ -24,17 +24,17 @@ use crate::StoreError;
 use crate::data_dir::{DataDir, Identity, open_ours};
 use crate::fs::open_dir::Access;
 use crate::fs::vfs::Files;
-use crate::util::bytes::{Cursor, Format, append_checksum};
+use crate::util::bytes::{ByteCursor, FileSignature, append_checksum};
 use headcount_model::{Partition, Partitioning};
 use headcount_replication::{Epoch, Origin, Restored, ServiceId};
 
 pub(crate) const NAME: &str = "ORIGIN";
-const FORMAT: Format = Format {
+const FORMAT: FileSignature = FileSignature {
     magic: b"HCOR",
     version: 1,
     what: "an origin",
 };
-const WITH_KEYS: Format = Format {
+const WITH_KEYS: FileSignature = FileSignature {
     version: 2,
     ..FORMAT
 };
@@ -59,7 +59,7 @@ impl From<&Origin> for OriginFile {
     }
 }
 
-fn format_of(needs_keys: bool) -> &'static Format {
+fn format_of(needs_keys: bool) -> &'static FileSignature {
     if needs_keys { &WITH_KEYS } else { &FORMAT }
 }
 
@@ -85,7 +85,7 @@ pub fn encode(OriginFile { origin, needs_keys }: &OriginFile) -> Vec<u8> {
 /// Decodes the origin at the start of `bytes`. Returns it and the remaining bytes.
 pub fn split(bytes: &[u8]) -> Option<(OriginFile, &[u8])> {
     let needs_keys = bytes.starts_with(&WITH_KEYS.start());
-    let mut cursor = Cursor::new(bytes.strip_prefix(&*format_of(needs_keys).start())?);
+    let mut cursor = ByteCursor::new(bytes.strip_prefix(&*format_of(needs_keys).start())?);
     let partition = Partition(cursor.u16()?);
     let partitioning = Partitioning::new(cursor.u16()?)?;
     let ids = (0..cursor.u8()?).map(|_| cursor.u128().map(ServiceId));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::StoreError;
-use headcount_model::{Measure, Period, TenantName, Usage, UsageKind};
+use headcount_model::{Period, TenantName, Usage, UsageKind, UsageMeasure};
 
 /// A usage query.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub struct UsageOf {
     /// The buckets.
     pub period: Period,
     /// Which ids the buckets count.
-    pub measure: Measure,
+    pub measure: UsageMeasure,
     /// Which counts to return. It must [suit](UsageKind::suits) the period and the measure.
     pub shape: UsageKind,
 }

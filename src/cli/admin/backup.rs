@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::cli::client::retry::warn;
 use crate::cli::output::print::{print, print_error, print_json, write_output};
-use crate::cli::output::progress::Progress;
+use crate::cli::output::progress::ProgressLine;
 use crate::cli::{BackupArgs, RestoreArgs};
 use crate::config::flags_of;
 use crate::node::BackupSummary;
@@ -74,7 +74,7 @@ pub(crate) async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
     let _ = rustix::process::setpriority_process(None, NICE);
     let secret = args.secret.cluster_secret_file.as_ref();
     let from = (args.node.url.as_str(), args.counter.as_ref());
-    let progress = Progress::after_delay(args.json);
+    let progress = ProgressLine::after_delay(args.json);
     progress.show("waiting for the backup to begin".to_owned());
     if args.to == STREAM {
         let mut output = Streamed {
@@ -114,14 +114,14 @@ pub(crate) async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
     })
 }
 
-fn show_received(progress: &Progress, bytes: u64) {
+fn show_received(progress: &ProgressLine, bytes: u64) {
     progress.show(format!("backing up: {} received", size(bytes)));
 }
 
 /// Standard output, which reports its progress.
 struct Streamed<'p> {
     bytes: u64,
-    progress: &'p Progress,
+    progress: &'p ProgressLine,
 }
 
 impl io::Write for Streamed<'_> {
@@ -138,7 +138,7 @@ impl io::Write for Streamed<'_> {
 }
 
 /// Repeats the backup until it is complete, or an outage has lasted longer than `--retry-for-s`.
-async fn into_directory(args: &BackupArgs, progress: &Progress) -> Result<Copied, CopyError> {
+async fn into_directory(args: &BackupArgs, progress: &ProgressLine) -> Result<Copied, CopyError> {
     let from = (args.node.url.as_str(), args.counter.as_ref());
     let to = Path::new(&args.to);
     let secret = args.secret.cluster_secret_file.as_ref();

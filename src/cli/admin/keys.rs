@@ -66,7 +66,7 @@ pub(crate) struct AddKeyArgs {
     /// time such as 2027-06-01T18:00+02:00. By default the key never expires.
     #[arg(long = "expires", value_name = "TIME",
           value_parser = |text: &str| expiry(text, SystemTime::now()))]
-    pub expiry: Option<Expiry>,
+    pub expiry: Option<KeyExpiry>,
     /// Rate limit in requests per second; excess requests get 429. Unlimited by default.
     #[arg(long, value_name = "N", value_parser = whole::<u64>(1..=1_000_000_000))]
     pub requests_per_s: Option<u64>,
@@ -130,21 +130,21 @@ impl From<ScopeArg> for KeyScope {
 
 /// When a key expires.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Expiry {
+pub(crate) enum KeyExpiry {
     /// This long after it is made.
     After(Duration),
     /// This long after the Unix epoch.
     At(Duration),
 }
 
-fn expiry(text: &str, now: SystemTime) -> Result<Expiry, String> {
+fn expiry(text: &str, now: SystemTime) -> Result<KeyExpiry, String> {
     let Some(seconds) = moment(text) else {
-        let after = time("", Duration::from_secs(1)..=VALID_MAX)(text).map(Expiry::After);
+        let after = time("", Duration::from_secs(1)..=VALID_MAX)(text).map(KeyExpiry::After);
         return after.map_err(|why| format!("{why}, or a date that exists, as YYYY-MM-DD"));
     };
     let at = Duration::from_secs(seconds.try_into().unwrap_or(0));
     match (SystemTime::UNIX_EPOCH + at).duration_since(now) {
-        Ok(left) if left <= VALID_MAX => Ok(Expiry::At(at)),
+        Ok(left) if left <= VALID_MAX => Ok(KeyExpiry::At(at)),
         Ok(_) => Err("it must be within 100 years; without it, a key never expires".to_owned()),
         Err(_) => Err("it is in the past (a day begins at 00:00 UTC); name a later one".to_owned()),
     }
@@ -234,8 +234,8 @@ pub(crate) fn key(command: &KeyCommand, now_ms: u64) -> Result<bool, KeyError> {
 
 fn add(args: &AddKeyArgs, now_ms: u64) -> Result<bool, KeyError> {
     let expires = args.expiry.map(|expiry| match expiry {
-        Expiry::After(time) => now_ms + time.as_millis() as u64,
-        Expiry::At(time) => time.as_millis() as u64,
+        KeyExpiry::After(time) => now_ms + time.as_millis() as u64,
+        KeyExpiry::At(time) => time.as_millis() as u64,
     });
     let (key, text) = NewKey {
         name: args.name.clone(),

@@ -17,7 +17,7 @@ use crate::cli::client::connect::public_client;
 use crate::cli::output::print::{print, print_json, print_screen};
 use crate::cli::output::table::table;
 use crate::config::MEMORY_BYTES_MAX;
-use crate::node::Expiry;
+use crate::node::CertificateExpiry;
 use headcount_client::{
     ClientError, CounterStatus, FlaggedItems, Growth, HealthCheck, Nodes, PublicClient,
     SpendLockHolder,
@@ -347,7 +347,7 @@ fn certificate_notes(nodes: &Nodes, now_ms: u64) -> Vec<CertificateNote> {
     let own = nodes.certificate_expires_ms.map(|ms| ("this node", ms));
     let all = own.into_iter().chain(BTreeMap::from_iter(counters));
     let notes = all.filter_map(|(node, expires_ms)| {
-        let expiry = Expiry::if_near(expires_ms, now_ms)?;
+        let expiry = CertificateExpiry::if_near(expires_ms, now_ms)?;
         Some(CertificateNote {
             node: node.to_owned(),
             expires_ms,

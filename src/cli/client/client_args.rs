@@ -111,7 +111,7 @@ pub(crate) struct HealthArgs {
     /// Check readiness instead of liveness. Use --ready=writes or --ready=reads to check only one
     /// of the two.
     #[arg(long, value_name = "FOR", num_args = 0..=1, require_equals = true)]
-    pub ready: Option<Option<Purpose>>,
+    pub ready: Option<Option<ReadyFor>>,
 }
 
 /// The arguments of `headcount status`.
@@ -133,7 +133,7 @@ pub(crate) struct StatusArgs {
 
 /// What a node must be ready for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Purpose {
+pub(crate) enum ReadyFor {
     /// The node can accept posts.
     Writes,
     /// The node can return exact counts.

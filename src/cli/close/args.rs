@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use headcount_books::{Charge, Options, Request, Tenants};
+use headcount_books::{Charge, CloseOptions, FolderTenants, Request};
 use headcount_calendar::zone;
 use headcount_model::TenantName;
 use jiff::tz::TimeZone;
@@ -108,7 +108,7 @@ fn name_or_none(text: &str) -> Result<String, String> {
 }
 
 impl CloseArgs {
-    pub(super) fn options(&self) -> Options {
+    pub(super) fn options(&self) -> CloseOptions {
         let one = self
             .tenant
             .as_ref()
@@ -120,13 +120,14 @@ impl CloseArgs {
                 .cloned()
                 .collect()
         };
-        Options {
+        CloseOptions {
             folder: self.folder.clone(),
             request: Request {
                 from: self.from.clone(),
                 to: self.to.clone(),
                 tz: self.tz.clone(),
-                tenants: (one.map(Tenants::Tenant)).or(self.prefix.clone().map(Tenants::Prefix)),
+                tenants: (one.map(FolderTenants::Tenant))
+                    .or(self.prefix.clone().map(FolderTenants::Prefix)),
                 meters: self.meters.clone(),
                 stopped_meters: self.stopped_meters.clone(),
                 by: self.by.as_ref().map(named),

@@ -8,7 +8,7 @@ mod report;
 
 use std::sync::Arc;
 
-use headcount_books::{Error, Event};
+use headcount_books::{ClosingEvent, Error};
 use headcount_model::plural::counted;
 use indicatif::HumanCount;
 use parking_lot::Mutex;
@@ -17,7 +17,7 @@ use thiserror::Error;
 pub(crate) use self::args::CloseArgs;
 use super::client::connect::connect;
 use super::client::retry::{remedy, warn};
-use super::output::progress::Progress;
+use super::output::progress::ProgressLine;
 
 /// Why a period was not closed.
 #[derive(Debug, Error)]
@@ -43,16 +43,16 @@ struct State {
 /// # Errors
 /// Nothing was closed.
 pub(crate) async fn close(args: &CloseArgs) -> Result<bool, CloseError> {
-    let progress = Arc::new(Progress::after_delay(args.json));
+    let progress = Arc::new(ProgressLine::after_delay(args.json));
     let json = args.json;
     let shown = Arc::clone(&progress);
     let state = Mutex::new(State::default());
-    let tell = move |event: Event<'_>| {
+    let tell = move |event: ClosingEvent<'_>| {
         let mut state = state.lock();
         match event {
-            Event::Stage(stage) => stage.clone_into(&mut state.stage),
-            Event::Listed(readings) => state.readings += readings as u64,
-            Event::Warning(text) => shown.suspend(|| report::caution(text, json)),
+            ClosingEvent::Stage(stage) => stage.clone_into(&mut state.stage),
+            ClosingEvent::Listed(readings) => state.readings += readings as u64,
+            ClosingEvent::Warning(text) => shown.suspend(|| report::caution(text, json)),
         }
         let readings = counted(HumanCount(state.readings), "reading");
         shown.show(format!("{}, {readings} listed", state.stage));

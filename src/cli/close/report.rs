@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 
-use headcount_books::{Closing, Error, Manifest, Total};
+use headcount_books::{BilledTotal, Closing, ClosingManifest, Error};
 use headcount_client::command::first_names;
 use headcount_model::Decimal;
 
@@ -28,8 +28,8 @@ pub(super) fn caution(text: &str, json: bool) {
 }
 
 /// Warnings about the tenants that the manifest lists as busy or missing data.
-pub(super) fn warnings(manifest: &Manifest) -> Vec<String> {
-    let Manifest { busy, missing, .. } = manifest;
+pub(super) fn warnings(manifest: &ClosingManifest) -> Vec<String> {
+    let ClosingManifest { busy, missing, .. } = manifest;
     let busy = (!busy.is_empty()).then(|| {
         let busy = first_names(busy.iter());
         format!("still changing, so closed as last read; the next closing has the rest: {busy}")
@@ -63,7 +63,7 @@ fn print_lines(lines: impl Iterator<Item = Result<String, Error>>) -> Result<boo
 
 pub(super) fn print_ndjson(closing: &Closing) -> Result<bool, Error> {
     // Serializing fails only for maps with keys that are not strings.
-    let json = |total: Total| serde_json::to_string(&total).unwrap_or_default();
+    let json = |total: BilledTotal| serde_json::to_string(&total).unwrap_or_default();
     print_lines(closing.totals()?.map(|total| total.map(json)))
 }
 
@@ -83,7 +83,7 @@ fn cells(texts: [String; 4], value: Decimal, count: i64) -> Cells {
     [tenant, meter, group, period, whole, fraction.into(), count]
 }
 
-fn cells_of(total: Total) -> Cells {
+fn cells_of(total: BilledTotal) -> Cells {
     let part = |(name, text): (&String, &Option<String>)| match text {
         Some(text) => format!("{name}={text}"),
         None => format!("no {name}"),
@@ -121,7 +121,7 @@ impl Widths {
 
 /// Prints the totals of the period, or the adjustments; after several tenants, their sums.
 fn print_table(closing: &Closing, heading: &str, is_adjustment: bool) -> Result<bool, Error> {
-    let is_shown = |total: &Result<Total, _>| {
+    let is_shown = |total: &Result<BilledTotal, _>| {
         !total
             .as_ref()
             .is_ok_and(|total| total.adjustment != is_adjustment)
@@ -157,7 +157,7 @@ fn print_table(closing: &Closing, heading: &str, is_adjustment: bool) -> Result<
 }
 
 pub(super) fn print_tables(closing: &Closing, is_dry_run: bool) -> Result<bool, Error> {
-    let Manifest {
+    let ClosingManifest {
         period, tz, erased, ..
     } = &closing.manifest;
     // Point out a first closing, because a mistyped path starts new books.

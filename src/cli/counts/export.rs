@@ -16,7 +16,7 @@ use crate::cli::client::meter_hint::MeterHint;
 use crate::cli::client::retry::{RetryArgs, warn};
 use crate::cli::output::print::print;
 use crate::cli::{KeyArgs, UrlArgs};
-use headcount_client::command::{PageSize, Pages, ServiceClient};
+use headcount_client::command::{ListPages, PageSize, ServiceClient};
 use headcount_client::{ClientError, TenantsParams};
 use headcount_model::plural::counted;
 
@@ -61,7 +61,7 @@ impl ListArgs {
     }
 
     /// The pages of the selected tenants.
-    pub(crate) fn tenants<'a>(&self, service: &'a ServiceClient) -> Pages<'a, TenantsParams> {
+    pub(crate) fn tenants<'a>(&self, service: &'a ServiceClient) -> ListPages<'a, TenantsParams> {
         let mut params = TenantsParams::default().consistency(self.consistency.level());
         params = self.prefix.iter().fold(params, TenantsParams::prefix);
         params = self.after.iter().fold(params, TenantsParams::after);

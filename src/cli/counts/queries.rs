@@ -16,7 +16,7 @@ use crate::cli::client::listing::{ListError, Listing, Wording};
 use crate::cli::client::meter_hint::MeterHint;
 use crate::cli::client::retry::warn;
 use crate::cli::output::print::{print, print_json};
-use crate::cli::{CountArgs, HealthArgs, Purpose};
+use crate::cli::{CountArgs, HealthArgs, ReadyFor};
 use crate::config::StoreArgs;
 use crate::node::Recount;
 use headcount_backup::FoundBackup;
@@ -129,8 +129,8 @@ pub(crate) async fn health(args: HealthArgs) -> Result<bool, ClientError> {
     let check = match args.ready {
         None => HealthCheck::Runs,
         Some(None) => HealthCheck::Ready,
-        Some(Some(Purpose::Writes)) => HealthCheck::ReadyForWrites,
-        Some(Some(Purpose::Reads)) => HealthCheck::ReadyForReads,
+        Some(Some(ReadyFor::Writes)) => HealthCheck::ReadyForWrites,
+        Some(Some(ReadyFor::Reads)) => HealthCheck::ReadyForReads,
     };
     let status = public_client(&args.node, "")?.health(check).await?;
     Ok(if args.json {

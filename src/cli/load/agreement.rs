@@ -7,9 +7,9 @@ use std::hash::{BuildHasher, Hash};
 use std::io;
 
 use hashbrown::{HashMap, HashSet};
-use headcount_import::{Sorter, sorter};
+use headcount_import::{StringSorter, sorter};
 
-use super::sorting::{Fields, RowPlace};
+use super::sorting::{RowPlace, SortedFields};
 
 /// The memory of the keys that are compared at once.
 const RECENT_BYTES_MAX: usize = 16 << 20;
@@ -25,7 +25,7 @@ pub(super) struct Agreement {
     known: HashSet<u64>,
     recent_bytes: usize,
     /// Records of the key, the place and the value, once there were too many keys.
-    earlier: Option<Sorter>,
+    earlier: Option<StringSorter>,
 }
 
 /// Two rows that differ: the later, and the earlier one.
@@ -94,7 +94,7 @@ impl Agreement {
     /// Compares the keys that were not in memory together.
     pub(super) fn check(&mut self) -> io::Result<Option<Disagreement>> {
         fn read(record: &[u8]) -> io::Result<Entry<'_>> {
-            let mut fields = Fields(record);
+            let mut fields = SortedFields(record);
             Ok((fields.text()?, fields.place()?, fields.text()?))
         }
         if self.earlier.is_some() {

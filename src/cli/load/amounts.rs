@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use headcount_import::{Reading, ReadingOptions};
+use headcount_import::{ImportedReading, ReadingOptions};
 use headcount_model::Decimal;
 use headcount_model::plural::{agree, counted, counted_as};
 use indicatif::HumanCount;
@@ -77,7 +77,7 @@ struct Meter {
 
 /// The amounts of a load. The counts of rows are those of [`AmountsSummary`].
 #[derive(Clone, Default)]
-pub(super) struct Amounts {
+pub(super) struct LoadAmounts {
     meters: BTreeMap<String, Meter>,
     more_meters: bool,
     /// `None` if no ids were compared, as ids that are made of their rows need not be.
@@ -89,7 +89,7 @@ pub(super) struct Amounts {
     pub has_rivals: bool,
 }
 
-impl Amounts {
+impl LoadAmounts {
     pub(super) fn new(options: Option<&ReadingOptions>) -> Self {
         let meters = options.iter().flat_map(|options| &options.values);
         Self {
@@ -105,7 +105,7 @@ impl Amounts {
         }
     }
 
-    pub(super) fn add(&mut self, reading: &Reading<'_>) {
+    pub(super) fn add(&mut self, reading: &ImportedReading<'_>) {
         for (name, total) in values(reading) {
             if let Some(meter) = self.meters.get_mut(name) {
                 meter.total = meter.total + total;
@@ -170,7 +170,9 @@ impl Amounts {
 }
 
 /// The amounts that a reading has, with their meters.
-pub(super) fn values<'r>(reading: &Reading<'r>) -> impl Iterator<Item = (&'r str, Decimal)> {
+pub(super) fn values<'r>(
+    reading: &ImportedReading<'r>,
+) -> impl Iterator<Item = (&'r str, Decimal)> {
     let values = reading.columns.values.iter().zip(reading.values);
     values.filter_map(|(meter, value)| Some((meter.name.as_str(), (*value)?)))
 }

@@ -8,8 +8,8 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, FromArgMatches};
 use headcount_calendar::zone;
 use headcount_import::{
-    Encoding, Format, NamedColumn, Options, Quotes, ReadingOptions, TimeFormat, TimeOptions,
-    TimeSuffix, parse_delimiter, parse_encoding,
+    Encoding, FileFormat, ImportOptions, NamedColumn, Quotes, ReadingOptions, TimeFormat,
+    TimeOptions, TimeSuffix, parse_delimiter, parse_encoding,
 };
 use headcount_model::{PostKind, REVISION_MAX, TenantName};
 use headcount_units::{time, whole};
@@ -224,10 +224,10 @@ fn decimal(text: &str) -> Result<char, &'static str> {
 }
 
 fn formats() -> PossibleValuesParser {
-    let value = |format: Format| {
-        PossibleValue::new(format.name()).aliases((format == Format::Ndjson).then_some(JSONL))
+    let value = |format: FileFormat| {
+        PossibleValue::new(format.name()).aliases((format == FileFormat::Ndjson).then_some(JSONL))
     };
-    Format::ALL.map(value).into()
+    FileFormat::ALL.map(value).into()
 }
 
 /// A parser of the `name`s of `all`.
@@ -268,13 +268,13 @@ impl LoadArgs {
         self.as_posted.0 || !self.value_columns.is_empty()
     }
 
-    pub(super) fn options(&self, target: PostKind) -> Options {
+    pub(super) fn options(&self, target: PostKind) -> ImportOptions {
         // Readings from a file never default to the current time.
         let default_time = self.has_values().then(|| "time".to_owned());
-        Options {
+        ImportOptions {
             format: match self.format.as_deref() {
-                Some(JSONL) => Some(Format::Ndjson),
-                name => Format::ALL
+                Some(JSONL) => Some(FileFormat::Ndjson),
+                name => FileFormat::ALL
                     .into_iter()
                     .find(|format| Some(format.name()) == name),
             },

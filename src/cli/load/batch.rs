@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use headcount_import::{NamedColumn, Reading};
+use headcount_import::{ImportedReading, NamedColumn};
 use headcount_model::{Decimal, Horizon, JsonWriter, PostKind, Version};
 use serde::Deserialize;
 
@@ -31,7 +31,7 @@ pub(super) fn write_item(body: &mut Vec<u8>, id: &str, tenant: &str, time: Optio
 }
 
 /// Appends the line of a valid reading to a body.
-pub(super) fn write_reading(body: &mut Vec<u8>, reading: &Reading<'_>) {
+pub(super) fn write_reading(body: &mut Vec<u8>, reading: &ImportedReading<'_>) {
     let options = reading.columns;
     write_keys(body, reading.id, reading.tenant, reading.time_ms);
     let mut json = JsonWriter::new(body);

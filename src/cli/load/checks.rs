@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use headcount_import::{ReadError, Reading, RowIds, Unit, says_total};
+use headcount_import::{FileReadError, ImportedReading, RowIds, Unit, says_total};
 use indicatif::HumanCount;
 
 use super::agreement::{Agreement, Disagreement};
@@ -48,8 +48,8 @@ pub(super) struct Checks<'a> {
     overlaps: Option<Overlaps>,
 }
 
-fn temporary(error: io::Error) -> ReadError {
-    ReadError::File(LoadError::Temporary(error).to_string())
+fn temporary(error: io::Error) -> FileReadError {
+    FileReadError::File(LoadError::Temporary(error).to_string())
 }
 
 impl<'a> Checks<'a> {
@@ -95,7 +95,7 @@ impl<'a> Checks<'a> {
     fn error_at(&self, place: RowPlace, why: String) -> SourceError {
         SourceError::new(
             &self.files[place.file as usize],
-            ReadError::Line(place.line, why),
+            FileReadError::Line(place.line, why),
         )
     }
 
@@ -118,7 +118,12 @@ impl<'a> Checks<'a> {
 
     /// Adds the id and the tenant of a row that a spreadsheet or a person may have changed.
     #[inline]
-    pub(super) fn add_names(&mut self, line: u64, id: &str, tenant: &str) -> Result<(), ReadError> {
+    pub(super) fn add_names(
+        &mut self,
+        line: u64,
+        id: &str,
+        tenant: &str,
+    ) -> Result<(), FileReadError> {
         let args = &self.load.args;
         let place = self.place(line);
         self.ids.add(id, place, &args.literals);
@@ -129,7 +134,7 @@ impl<'a> Checks<'a> {
         self.refuse(added.map_err(temporary)?.map(spellings::clash))
     }
 
-    pub(super) fn add_unit(&mut self, line: u64, unit: Unit<'_>) -> Result<(), ReadError> {
+    pub(super) fn add_unit(&mut self, line: u64, unit: Unit<'_>) -> Result<(), FileReadError> {
         let Unit {
             tenant,
             meter,
@@ -162,7 +167,7 @@ impl<'a> Checks<'a> {
         Clash { places, words }
     }
 
-    fn refuse(&self, clash: Option<Clash>) -> Result<(), ReadError> {
+    fn refuse(&self, clash: Option<Clash>) -> Result<(), FileReadError> {
         clash.map_or(Ok(()), |clash| Err(self.refusal(&clash).error))
     }
 
@@ -170,8 +175,8 @@ impl<'a> Checks<'a> {
     pub(super) fn add_reading(
         &mut self,
         line: u64,
-        reading: &Reading<'_>,
-    ) -> Result<Option<String>, ReadError> {
+        reading: &ImportedReading<'_>,
+    ) -> Result<Option<String>, FileReadError> {
         let Load { args, amounts, .. } = self.load;
         let place = self.place(line);
         let is_void = self.load.is_void();
@@ -192,7 +197,7 @@ impl<'a> Checks<'a> {
         let row = self.row_ids.next(place.file, line, reading.id)?;
         if let Some(other) = row.other_file.filter(|_| !args.parts) {
             let other = &self.files[other as usize];
-            return Err(ReadError::Line(
+            return Err(FileReadError::Line(
                 line,
                 format!("{other} has the same row{SHARED_ROW}"),
             ));

@@ -7,7 +7,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use headcount_import::{Detected, Event, Problem, ReadError, Reading, Shown, Warning};
+use headcount_import::{
+    Detected, FileReadError, ImportedReading, ReaderEvent, RowProblem, Shown, Warning,
+};
 use headcount_model::PostKind;
 use tokio::sync::mpsc;
 
@@ -119,7 +121,7 @@ impl<'a> Cutter<'a> {
         Ok(())
     }
 
-    pub(super) fn begin_file(&mut self, name: &str, is_part: bool) -> Result<(), ReadError> {
+    pub(super) fn begin_file(&mut self, name: &str, is_part: bool) -> Result<(), FileReadError> {
         self.send()?;
         self.file = name.into();
         self.checks.begin_file(&self.file);
@@ -130,7 +132,7 @@ impl<'a> Cutter<'a> {
         Ok(())
     }
 
-    fn begin_member(&mut self, name: &str) -> Result<(), ReadError> {
+    fn begin_member(&mut self, name: &str) -> Result<(), FileReadError> {
         self.begin_file(name, true)?;
         self.progress.may_seek = true;
         Ok(())
@@ -146,11 +148,13 @@ impl<'a> Cutter<'a> {
         self.is_zone_used |= self.progress.has_items && !self.progress.is_zone_unused;
     }
 
-    pub(super) fn end_argument(&mut self) -> Result<(), ReadError> {
+    pub(super) fn end_argument(&mut self) -> Result<(), FileReadError> {
         match self.argument.empty_part.take() {
             _ if self.argument.has_rows => {}
             Some((file, example)) => self.load.report.warning(&file, 1, Warning::Empty, &example),
-            None if self.argument.has_skipped => return Err(ReadError::File(ALL_SKIPPED.into())),
+            None if self.argument.has_skipped => {
+                return Err(FileReadError::File(ALL_SKIPPED.into()));
+            }
             None => {}
         }
         Ok(())
@@ -182,61 +186,68 @@ impl<'a> Cutter<'a> {
         self.argument.is_pipe && !self.progress.may_seek && !self.load.is_void()
     }
 
-    fn release(&mut self) -> Result<(), ReadError> {
+    fn release(&mut self) -> Result<(), FileReadError> {
         if std::mem::replace(&mut self.is_released, true) {
             return Ok(());
         }
-        (self.messages.blocking_send(Message::Checked)).map_err(|_| ReadError::Stopped)
+        (self.messages.blocking_send(Message::Checked)).map_err(|_| FileReadError::Stopped)
     }
 
-    pub(super) fn take(&mut self, event: Event<'_>) -> Result<(), ReadError> {
+    pub(super) fn take(&mut self, event: ReaderEvent<'_>) -> Result<(), FileReadError> {
         let Load { totals, report, .. } = self.load;
-        let may_stop = self.progress.may_seek || matches!(event, Event::Checking);
+        let may_stop = self.progress.may_seek || matches!(event, ReaderEvent::Checking);
         self.progress.has_rows |= matches!(
             event,
-            Event::Item { .. } | Event::Reading { .. } | Event::Null | Event::Invalid { .. }
+            ReaderEvent::Item { .. }
+                | ReaderEvent::Reading { .. }
+                | ReaderEvent::Null
+                | ReaderEvent::Invalid { .. }
         );
         match event {
-            Event::Item {
+            ReaderEvent::Item {
                 line,
                 id,
                 tenant,
                 time,
             } => self.add(line, id, tenant, time)?,
-            Event::Reading { line, reading } => self.add_reading(line, reading)?,
-            Event::Shown(shown) => self.shown.clone_from(shown),
-            Event::Null => totals.left_out.add(1),
-            Event::LeftOut { meter, value } => self.load.amounts.lock().leave_out(meter, value),
-            Event::Invalid {
+            ReaderEvent::Reading { line, reading } => self.add_reading(line, reading)?,
+            ReaderEvent::Shown(shown) => self.shown.clone_from(shown),
+            ReaderEvent::Null => totals.left_out.add(1),
+            ReaderEvent::LeftOut { meter, value } => {
+                self.load.amounts.lock().leave_out(meter, value)
+            }
+            ReaderEvent::Invalid {
                 line,
                 element,
                 problem,
             } => self.reject(line, element, problem)?,
-            Event::Warning {
+            ReaderEvent::Warning {
                 line,
                 kind,
                 example,
             } => self.warn(line, kind, example),
-            Event::DimensionWarning {
+            ReaderEvent::DimensionWarning {
                 line,
                 column,
                 kind,
                 value,
             } => report.dimension_warning(&self.file, line, column, kind, value),
-            Event::Member(name) => self.begin_member(name)?,
-            Event::Decided {
+            ReaderEvent::Member(name) => self.begin_member(name)?,
+            ReaderEvent::Decided {
                 line,
                 example,
                 flag,
             } => report.decided(&self.file, line, example, flag),
-            Event::Waiting { line, doubt } => report.waiting(&self.file, line, doubt),
+            ReaderEvent::Waiting { line, doubt } => report.waiting(&self.file, line, doubt),
             // A void must accept the files of a wrong load.
-            Event::Unit { .. } if self.load.is_void() => {}
-            Event::Unit { line, unit } => self.checks.add_unit(line, unit)?,
-            Event::NoField { line, name, why } => self.checks.add_lacking_field(line, name, why),
-            Event::Checking => {}
-            Event::Detected(detected) => self.detected(detected),
-            Event::End {
+            ReaderEvent::Unit { .. } if self.load.is_void() => {}
+            ReaderEvent::Unit { line, unit } => self.checks.add_unit(line, unit)?,
+            ReaderEvent::NoField { line, name, why } => {
+                self.checks.add_lacking_field(line, name, why)
+            }
+            ReaderEvent::Checking => {}
+            ReaderEvent::Detected(detected) => self.detected(detected),
+            ReaderEvent::End {
                 lines,
                 trimmed,
                 waiting,
@@ -262,7 +273,12 @@ impl<'a> Cutter<'a> {
         }
     }
 
-    fn reject(&self, line: u64, element: Option<u64>, problem: &Problem) -> Result<(), ReadError> {
+    fn reject(
+        &self,
+        line: u64,
+        element: Option<u64>,
+        problem: &RowProblem,
+    ) -> Result<(), FileReadError> {
         let Load {
             args,
             totals,
@@ -276,7 +292,7 @@ impl<'a> Cutter<'a> {
             .unwrap_or_default();
         let detail = format!("{place}{problem}");
         if !args.skip_invalid && !args.dry_run {
-            return Err(ReadError::Line(line, detail));
+            return Err(FileReadError::Line(line, detail));
         }
         report.rejected(&self.file, line, &problem.kind(), &detail);
         Ok(())
@@ -314,7 +330,7 @@ impl<'a> Cutter<'a> {
         line: u64,
         names: [&str; 2],
         shown: Shown,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), FileReadError> {
         let place = (self.rows, &self.file, line);
         self.rows += 1;
         Ok(self.load.voiding.add(names, place, shown)?)
@@ -322,11 +338,11 @@ impl<'a> Cutter<'a> {
 
     /// Sets the route of the row on `line`.
     #[inline]
-    fn aim_at(&mut self, line: u64, target: PostKind) -> Result<(), ReadError> {
+    fn aim_at(&mut self, line: u64, target: PostKind) -> Result<(), FileReadError> {
         if self.target == Some(target) {
             return Ok(());
         } else if (self.target).is_some_and(|it| it.is_of_readings() != target.is_of_readings()) {
-            return Err(ReadError::Line(line, MIXED.to_owned()));
+            return Err(FileReadError::Line(line, MIXED.to_owned()));
         }
         self.send()?;
         self.target = Some(target);
@@ -340,7 +356,7 @@ impl<'a> Cutter<'a> {
         id: &str,
         tenant: &str,
         time: Option<i64>,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), FileReadError> {
         self.checks.add_names(line, id, tenant)?;
         // CloudEvents have times without `--time-column`.
         let target = match time {
@@ -359,7 +375,11 @@ impl<'a> Cutter<'a> {
         self.added(line, start, time.map(|seconds| seconds * 1_000))
     }
 
-    fn add_reading(&mut self, line: u64, reading: Reading<'_>) -> Result<(), ReadError> {
+    fn add_reading(
+        &mut self,
+        line: u64,
+        reading: ImportedReading<'_>,
+    ) -> Result<(), FileReadError> {
         let target = if self.load.is_void() {
             PostKind::ReadingVoids
         } else {
@@ -371,7 +391,7 @@ impl<'a> Cutter<'a> {
         let of_row = self.checks.add_reading(line, &reading)?;
         let id = of_row.as_deref().unwrap_or(reading.id);
         if !load.is_void() {
-            load.sample.lock().add(&Reading { id, ..reading });
+            load.sample.lock().add(&ImportedReading { id, ..reading });
             let mut revisions = load.revisions.lock();
             let [least, most] = revisions.unwrap_or([reading.revision; 2]);
             *revisions = Some([least.min(reading.revision), most.max(reading.revision)]);
@@ -383,14 +403,19 @@ impl<'a> Cutter<'a> {
         if load.is_void() {
             write_item(&mut self.body, id, reading.tenant, None);
         } else {
-            write_reading(&mut self.body, &Reading { id, ..reading });
+            write_reading(&mut self.body, &ImportedReading { id, ..reading });
         }
         self.added(line, start, reading.time_ms)
     }
 
     /// Records the item that was just appended to the body at offset `start`.
     #[inline]
-    fn added(&mut self, line: u64, start: usize, time_ms: Option<i64>) -> Result<(), ReadError> {
+    fn added(
+        &mut self,
+        line: u64,
+        start: usize,
+        time_ms: Option<i64>,
+    ) -> Result<(), FileReadError> {
         self.progress.has_items = true;
         self.argument.items += 1;
         if self.load.args.dry_run && self.argument.items <= PREVIEW_ITEMS_MAX {
@@ -413,7 +438,7 @@ impl<'a> Cutter<'a> {
     }
 
     /// Called before each wait for input.
-    pub(super) fn tick(&mut self) -> Result<(), ReadError> {
+    pub(super) fn tick(&mut self) -> Result<(), FileReadError> {
         if self.begun.elapsed() >= AGE_MAX {
             self.send()
         } else {
@@ -422,14 +447,14 @@ impl<'a> Cutter<'a> {
     }
 
     /// Sends the collected items, if there are any.
-    fn send(&mut self) -> Result<(), ReadError> {
+    fn send(&mut self) -> Result<(), FileReadError> {
         let Some(batch) = self.take_batch() else {
             return Ok(());
         };
         if self.is_streaming() {
             self.release()?;
         }
-        (self.messages.blocking_send(Message::Batch(batch))).map_err(|_| ReadError::Stopped)
+        (self.messages.blocking_send(Message::Batch(batch))).map_err(|_| FileReadError::Stopped)
     }
 
     /// Counts the collected items as read, and takes them.

@@ -6,7 +6,7 @@
 use std::hash::BuildHasher;
 
 use hashbrown::HashMap;
-use headcount_import::{Reading, is_near, says_total};
+use headcount_import::{ImportedReading, is_near, says_total};
 use headcount_model::Decimal;
 
 /// A sum of fewer different amounts is common by chance, as in 1 + 2 = 3.
@@ -117,7 +117,7 @@ pub(super) struct DatedTotals {
 
 impl DatedTotals {
     /// Adds a reading whose meters are those of the flags.
-    pub(super) fn add(&mut self, line: u64, reading: &Reading<'_>) {
+    pub(super) fn add(&mut self, line: u64, reading: &ImportedReading<'_>) {
         let time = reading.time_ms;
         let tenant = self.hasher.hash_one(reading.tenant);
         self.meters

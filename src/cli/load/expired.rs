@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::batch::SourceBatch;
-use super::summary::{Total, Totals};
+use super::summary::{LoadTotals, SharedCount};
 use crate::cli::admin::status::in_time;
 
 /// An acknowledged batch that may have expired rows.
@@ -28,8 +28,8 @@ pub(super) struct ExpiredRows {
     horizon: OnceCell<Option<Horizon>>,
     /// Emptied before each post, so this holds at most one batch for each connection.
     unchecked: Mutex<Vec<Unchecked>>,
-    checked: Total,
-    expired: Total,
+    checked: SharedCount,
+    expired: SharedCount,
 }
 
 impl ExpiredRows {
@@ -62,7 +62,7 @@ impl ExpiredRows {
     }
 
     /// Counts the expired rows of the batches that were added since the last call.
-    pub(super) async fn check(&self, client: &PublicClient, totals: &Totals) {
+    pub(super) async fn check(&self, client: &PublicClient, totals: &LoadTotals) {
         let unchecked = std::mem::take(&mut *self.unchecked.lock());
         for Unchecked {
             batch,

@@ -6,27 +6,27 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 
-use headcount_import::{Part, ReadError, parts};
+use headcount_import::{FileReadError, FolderFile, parts};
 use thiserror::Error;
 
 /// An argument, with its files.
 pub(super) struct Argument<'a> {
     pub name: &'a str,
-    pub files: Result<Vec<Named>, ReadError>,
+    pub files: Result<Vec<UnopenedFile>, FileReadError>,
     /// Whether it exists, but is neither a regular file nor a folder.
     pub is_pipe: bool,
 }
 
 /// A file that is not opened yet.
-pub(super) struct Named {
+pub(super) struct UnopenedFile {
     pub name: String,
     /// The file's position in the folder, if the argument is a folder.
-    pub part: Option<Part>,
+    pub part: Option<FolderFile>,
 }
 
 impl<'a> Argument<'a> {
     pub(super) fn list(name: &'a str) -> Self {
-        let of_part = |part: Part| Named {
+        let of_part = |part: FolderFile| UnopenedFile {
             name: part.path.display().to_string(),
             part: Some(part),
         };
@@ -38,7 +38,7 @@ impl<'a> Argument<'a> {
         let files = if name != "-" && kind.is_some_and(|kind| kind.is_dir()) {
             parts(name).map(|parts| parts.into_iter().map(of_part).collect())
         } else {
-            Ok(vec![Named {
+            Ok(vec![UnopenedFile {
                 name: name.to_owned(),
                 part: None,
             }])
@@ -52,7 +52,7 @@ impl<'a> Argument<'a> {
     }
 }
 
-impl Named {
+impl UnopenedFile {
     pub(super) fn open(&self) -> io::Result<File> {
         match (&self.part, self.name.as_str()) {
             (Some(part), _) => File::open(&part.path),
@@ -68,14 +68,14 @@ fn standard_input() -> io::Result<File> {
 
 /// The reason why a file can't be read to its end.
 #[derive(Debug, Error)]
-#[error("{file}{} {error}", if matches!(.error, ReadError::Line(..)) { ',' } else { ':' })]
+#[error("{file}{} {error}", if matches!(.error, FileReadError::Line(..)) { ',' } else { ':' })]
 pub(crate) struct SourceError {
     pub(super) file: String,
-    pub(super) error: ReadError,
+    pub(super) error: FileReadError,
 }
 
 impl SourceError {
-    pub(super) fn new(file: &str, error: ReadError) -> Self {
+    pub(super) fn new(file: &str, error: FileReadError) -> Self {
         let file = file.to_owned();
         Self { file, error }
     }

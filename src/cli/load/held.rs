@@ -35,12 +35,12 @@ struct Head {
     body_bytes: usize,
 }
 
-pub(super) struct Held {
+pub(super) struct HeldBatches {
     batches: zstd::Encoder<'static, SpooledTempFile>,
     rows: u64,
 }
 
-impl Held {
+impl HeldBatches {
     /// Collects the batches before [`Message::Checked`]; `None` if the reader ends without that.
     pub(super) async fn until_checked(
         load: &Load,

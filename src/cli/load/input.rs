@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Read};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use headcount_import::ReadError;
+use headcount_import::FileReadError;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, ioctl_fionread};
 
@@ -22,7 +22,7 @@ pub(super) struct Polled<'a> {
     is_regular: bool,
     load: &'a Load,
     /// Called before each wait.
-    tick: &'a dyn Fn() -> Result<(), ReadError>,
+    tick: &'a dyn Fn() -> Result<(), FileReadError>,
     /// After a stop, the bytes still to drain from the pipe. The writer considers them delivered.
     left: Option<u64>,
     is_inside_line: bool,
@@ -33,7 +33,7 @@ impl<'a> Polled<'a> {
         file: &'a File,
         is_regular: bool,
         load: &'a Load,
-        tick: &'a dyn Fn() -> Result<(), ReadError>,
+        tick: &'a dyn Fn() -> Result<(), FileReadError>,
     ) -> Self {
         Self {
             file,
@@ -50,7 +50,7 @@ impl<'a> Polled<'a> {
     }
 
     /// Waits until a read will not block.
-    fn wait(&mut self) -> Result<(), ReadError> {
+    fn wait(&mut self) -> Result<(), FileReadError> {
         let limit = Timespec {
             tv_sec: 0,
             tv_nsec: TICK.subsec_nanos().into(),
@@ -66,7 +66,7 @@ impl<'a> Polled<'a> {
             .left
             .get_or_insert_with(|| ioctl_fionread(self.file).unwrap_or(0));
         if self.is_regular || *left == 0 {
-            Err(ReadError::Stopped)
+            Err(FileReadError::Stopped)
         } else {
             Ok(())
         }
@@ -87,7 +87,7 @@ impl Read for Polled<'_> {
             // Ctrl-C kills the writer too, and the pipe may end before the signal is seen here.
             std::thread::sleep(2 * TICK);
             if self.is_stopped() {
-                return Err(io::Error::other(ReadError::Stopped));
+                return Err(io::Error::other(FileReadError::Stopped));
             }
         }
         self.is_inside_line = into[..read].last().is_some_and(|byte| *byte != b'\n');

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use headcount_calendar::{Numbers, parse_instant_ms};
 use headcount_client::{Client, MeterValue, Misses, Options, ReadingLookup};
-use headcount_import::Reading;
+use headcount_import::ImportedReading;
 use headcount_model::plural::counted;
 use headcount_model::{Horizon, Version, Versions, is_mark};
 use indicatif::HumanCount;
@@ -35,7 +35,7 @@ struct Row {
 }
 
 impl Row {
-    fn add(&mut self, reading: &Reading<'_>) {
+    fn add(&mut self, reading: &ImportedReading<'_>) {
         let names = reading
             .columns
             .dimensions
@@ -125,7 +125,7 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    pub(super) fn add(&mut self, reading: &Reading<'_>) {
+    pub(super) fn add(&mut self, reading: &ImportedReading<'_>) {
         let key = self.hasher.hash_one((reading.tenant, reading.id));
         let is_full = self.rows.len() == SAMPLE_ROWS_MAX;
         if is_full && self.rows.last_key_value().is_some_and(|last| *last.0 < key) {

@@ -37,17 +37,17 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use self::amounts::Amounts;
+use self::amounts::LoadAmounts;
 pub(crate) use self::args::LoadArgs;
 use self::batch::SourceBatch;
 use self::expired::ExpiredRows;
 use self::files::SourceError;
-use self::held::{Held, Message};
+use self::held::{HeldBatches, Message};
 use self::misses::{Compared, Sample, correct_it};
 use self::poster::Poster;
-use self::report::Report;
+use self::report::LoadReport;
 use self::source::read_files;
-use self::summary::{Summary, Totals};
+use self::summary::{LoadTotals, Summary};
 pub(super) use self::voids::Check;
 use self::voids::{Voiding, void_all};
 use super::client::connect::connect;
@@ -56,7 +56,7 @@ use super::void_check::CheckError;
 use crate::node::signals::StopSignals;
 use headcount_client::command::{RetryLimits, ServiceClient};
 use headcount_client::{ClientError, PublicClient};
-use headcount_import::{Options, ReadError};
+use headcount_import::{FileReadError, ImportOptions};
 use headcount_model::PostKind;
 use headcount_model::plural::agree;
 
@@ -144,19 +144,19 @@ impl LoadError {
 /// What the reading thread and the posting task share.
 struct Load {
     args: LoadArgs,
-    options: Options,
+    options: ImportOptions,
     /// The route of the latest row, which may be a reading although no flag says so.
     target: Mutex<PostKind>,
     check: Check,
     voiding: Voiding,
-    totals: Totals,
-    amounts: Mutex<Amounts>,
+    totals: LoadTotals,
+    amounts: Mutex<LoadAmounts>,
     sample: Mutex<Sample>,
     compared: Mutex<Compared>,
     expired: ExpiredRows,
     /// The least and the greatest revision that was read.
     revisions: Mutex<Option<[u64; 2]>>,
-    report: Report,
+    report: LoadReport,
     /// Tells the reader to end.
     stop: AtomicBool,
     /// The first reason why the posting did not reach the end.
@@ -170,7 +170,7 @@ impl Load {
         (readings.map_or(Ok(()), |readings| readings.check())).map_err(LoadError::Flags)?;
         Ok(Self {
             args: args.clone(),
-            amounts: Mutex::new(Amounts::new(readings)),
+            amounts: Mutex::new(LoadAmounts::new(readings)),
             sample: Mutex::default(),
             compared: Mutex::default(),
             expired: ExpiredRows::default(),
@@ -179,8 +179,8 @@ impl Load {
             target: Mutex::new(target),
             check,
             voiding: Voiding::default(),
-            totals: Totals::default(),
-            report: Report::new(args),
+            totals: LoadTotals::default(),
+            report: LoadReport::new(args),
             stop: AtomicBool::new(false),
             failure: Mutex::default(),
         })
@@ -191,9 +191,9 @@ impl Load {
     }
 
     /// Fails once the reader is told to end.
-    fn check_stop(&self) -> Result<(), ReadError> {
+    fn check_stop(&self) -> Result<(), FileReadError> {
         if self.stop.load(Ordering::Relaxed) {
-            return Err(ReadError::Stopped);
+            return Err(FileReadError::Stopped);
         }
         Ok(())
     }
@@ -254,7 +254,7 @@ pub(super) async fn post_files(
     };
     let failure = load.failure.lock().take();
     if let (Some(_), Err(LoadError::Source(also))) = (&failure, &read)
-        && matches!(also.error, ReadError::Line(..))
+        && matches!(also.error, FileReadError::Line(..))
     {
         load.report.error(&also.to_string());
     }
@@ -359,7 +359,7 @@ async fn consume(load: &Load, service: Option<ServiceClient>, mut messages: Mess
         while messages.recv().await.is_some() {}
         return;
     };
-    let Some(held) = Held::until_checked(load, &mut messages).await else {
+    let Some(held) = HeldBatches::until_checked(load, &mut messages).await else {
         return;
     };
     if load.is_void() {

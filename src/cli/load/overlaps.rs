@@ -7,13 +7,13 @@ use std::hash::BuildHasher;
 use std::io;
 
 use hashbrown::DefaultHashBuilder;
-use headcount_import::{Sorter, sorter};
+use headcount_import::{StringSorter, sorter};
 
-use super::sorting::Fields;
+use super::sorting::SortedFields;
 
 /// Records of a tenant's hash and a time, the argument, and the hash of the row's id.
 pub(super) struct Overlaps {
-    rows: Sorter,
+    rows: StringSorter,
     hasher: DefaultHashBuilder,
 }
 
@@ -72,7 +72,7 @@ impl Overlaps {
         };
         for record in self.rows.finish()? {
             let record = record?;
-            let mut fields = Fields(&record);
+            let mut fields = SortedFields(&record);
             let own = [fields.array()?, fields.array()?];
             if own != instant {
                 end_instant(std::mem::replace(&mut instant, own), &mut sums);

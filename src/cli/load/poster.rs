@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::watch;
 
 use super::batch::SourceBatch;
-use super::step::{ItemErrors, Step, TOO_LARGE, indexes, step};
+use super::step::{ItemErrors, PostStep, TOO_LARGE, indexes, step};
 use super::{Load, LoadError};
 use headcount_client::{ClientError, FailedPost, PublicClient, ReadingsOutcome, Retries};
 use headcount_model::PostKind;
@@ -92,17 +92,17 @@ impl<'a> Poster<'a> {
         let mut retries = Retries::new(self.load.args.retry_for_s);
         while !*self.has_failed.borrow() {
             let error = match self.attempt(part, in_doubt).await {
-                Step::Done { refused, .. } => {
+                PostStep::Done { refused, .. } => {
                     self.note_refused(part, &refused);
                     if !refused.is_empty() && !self.load.args.skip_invalid {
                         return Err(ClientError::refused(422, REJECTED_ROWS.to_owned()));
                     }
                     break;
                 }
-                Step::Halve => return Ok(Settled::Halve),
-                Step::Leave(item_errors) => return Ok(Settled::Leave(item_errors)),
-                Step::Again(error) => error,
-                Step::Refuse(error) => return Err(error),
+                PostStep::Halve => return Ok(Settled::Halve),
+                PostStep::Leave(item_errors) => return Ok(Settled::Leave(item_errors)),
+                PostStep::Again(error) => error,
+                PostStep::Refuse(error) => return Err(error),
             };
             let delay = retries.after(error.clone())?;
             self.load.totals.retries.add(1);
@@ -113,7 +113,7 @@ impl<'a> Poster<'a> {
     }
 
     /// Sends one request, and keeps the totals true before and after it.
-    async fn attempt(&self, part: &SourceBatch, in_doubt: &mut bool) -> Step {
+    async fn attempt(&self, part: &SourceBatch, in_doubt: &mut bool) -> PostStep {
         let Load {
             args,
             totals,
@@ -150,7 +150,7 @@ impl<'a> Poster<'a> {
                 .fetch_min((items / 2).max(1), Ordering::Relaxed);
         }
         let mut step = step(posted, items, args.skip_invalid);
-        if let Step::Done { accepted, .. } = step {
+        if let PostStep::Done { accepted, .. } = step {
             *in_doubt = false;
             totals.accepted.add(accepted);
             // A request without an answer may have counted them first.
@@ -165,7 +165,7 @@ impl<'a> Poster<'a> {
         if !*in_doubt {
             totals.in_doubt.subtract(items as u64);
         }
-        if let Step::Done { refused, .. } = &mut step {
+        if let PostStep::Done { refused, .. } = &mut step {
             if part.target == PostKind::Readings {
                 self.load.expired.add(part, indexes(refused), expired);
             }

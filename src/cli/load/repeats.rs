@@ -8,17 +8,17 @@ use std::hash::BuildHasher;
 use std::io;
 
 use hashbrown::DefaultHashBuilder;
-use headcount_import::{Reading, Sorter, sorter};
+use headcount_import::{ImportedReading, StringSorter, sorter};
 use headcount_model::{Decimal, Version};
 
-use super::amounts::{Amounts, values};
-use super::sorting::{Fields, RowPlace, amount_bytes};
+use super::amounts::{LoadAmounts, values};
+use super::sorting::{RowPlace, SortedFields, amount_bytes};
 use crate::cli::void_check::OTHER_TIME_MS;
 
 /// Records of the hash of tenant and id, the id, the revision, the place, the hash of the
 /// dimensions, the time, and each meter with its value. Only a repeat needs these as a version.
 pub(super) struct Repeats {
-    rows: Sorter,
+    rows: StringSorter,
     hasher: DefaultHashBuilder,
     /// The meters and values of the latest record.
     values: Vec<u8>,
@@ -54,7 +54,7 @@ pub(super) struct Firsts {
 
 impl<'r> Row<'r> {
     fn read(record: &'r [u8]) -> io::Result<Self> {
-        let mut fields = Fields(record);
+        let mut fields = SortedFields(record);
         let (_, id) = (fields.array::<8>()?, fields.text()?);
         let revision = u64::from_be_bytes(fields.array()?);
         let place = fields.place()?;
@@ -89,7 +89,7 @@ impl Repeats {
         }
     }
 
-    pub(super) fn add(&mut self, reading: &Reading<'_>, place: RowPlace) -> io::Result<()> {
+    pub(super) fn add(&mut self, reading: &ImportedReading<'_>, place: RowPlace) -> io::Result<()> {
         self.values.clear();
         for (meter, value) in values(reading) {
             self.values.extend_from_slice(meter.as_bytes());
@@ -120,7 +120,7 @@ impl Repeats {
     /// Takes the values that do not count out of `amounts`. Gives up when `is_stopped`.
     pub(super) fn finish(
         self,
-        amounts: &mut Amounts,
+        amounts: &mut LoadAmounts,
         is_stopped: impl Fn() -> bool,
     ) -> io::Result<Option<Firsts>> {
         let mut firsts = Firsts::default();
@@ -150,7 +150,7 @@ impl Repeats {
 fn meet(
     row: &Row<'_>,
     kept: &mut HashMap<String, Kept>,
-    amounts: &mut Amounts,
+    amounts: &mut LoadAmounts,
     firsts: &mut Firsts,
 ) {
     let mut is_shared = false;

@@ -27,7 +27,7 @@ const NAMED_TENANTS_MAX: usize = 100;
 /// Minimum interval between messages about retries when no progress bar shows them.
 const NOTICE_EVERY: Duration = Duration::from_secs(10);
 
-pub(super) struct Report {
+pub(super) struct LoadReport {
     /// In bytes of input, and then in the rows that are posted.
     pub progress: ProgressBar,
     json: bool,
@@ -41,7 +41,7 @@ pub(super) struct Report {
     noticed_at: Mutex<Option<Instant>>,
 }
 
-impl Report {
+impl LoadReport {
     pub(super) fn new(args: &LoadArgs) -> Self {
         Self {
             progress: progress_bar(&args.files),

@@ -9,7 +9,7 @@ use headcount_model::Decimal;
 /// The bits of an amount's fraction, which is below 10^12.
 const FRACTION_BITS: u32 = 40;
 
-/// The value of a reading, for [`Fields::amount`].
+/// The value of a reading, for [`SortedFields::amount`].
 pub(super) fn amount_bytes(value: Decimal) -> [u8; 16] {
     let (whole, fraction) = value.parts();
     (whole << FRACTION_BITS | i128::from(fraction)).to_be_bytes()
@@ -31,9 +31,9 @@ impl RowPlace {
 }
 
 /// The unread part of a sorted record.
-pub(super) struct Fields<'r>(pub &'r [u8]);
+pub(super) struct SortedFields<'r>(pub &'r [u8]);
 
-impl<'r> Fields<'r> {
+impl<'r> SortedFields<'r> {
     pub(super) fn array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
         let (array, rest) = self
             .0
@@ -84,7 +84,10 @@ mod tests {
         for text in ["0", "0.000000000001", "99999999999999999999.999999999999"] {
             let value = Decimal::value(text).expect("valid");
             for value in [value, -value] {
-                assert_eq!(Fields(&amount_bytes(value)).amount().ok(), Some(value));
+                assert_eq!(
+                    SortedFields(&amount_bytes(value)).amount().ok(),
+                    Some(value)
+                );
             }
         }
     }

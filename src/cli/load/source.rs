@@ -7,12 +7,12 @@ use std::cell::RefCell;
 use std::io::IsTerminal;
 use std::sync::atomic::Ordering;
 
-use headcount_import::{Input, ReadError, read};
+use headcount_import::{FileReadError, Input, read};
 use tokio::sync::mpsc;
 
 use super::Load;
 use super::cutter::Cutter;
-use super::files::{Argument, Named, SourceError};
+use super::files::{Argument, SourceError, UnopenedFile};
 use super::held::Message;
 use super::input::Polled;
 
@@ -59,7 +59,11 @@ pub(super) fn read_files(load: &Load, messages: &mpsc::Sender<Message>) -> Resul
     cutter.into_inner().end_load(failure)
 }
 
-fn read_file(named: &Named, load: &Load, cutter: &RefCell<Cutter<'_>>) -> Result<(), ReadError> {
+fn read_file(
+    named: &UnopenedFile,
+    load: &Load,
+    cutter: &RefCell<Cutter<'_>>,
+) -> Result<(), FileReadError> {
     let name = named.name.as_str();
     let part = named.part.as_ref();
     cutter.borrow_mut().begin_file(name, part.is_some())?;

@@ -14,7 +14,7 @@ pub(super) type ItemErrors = Vec<(usize, String)>;
 
 /// The next step.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum PostStep {
     /// Nothing: this number of items was accepted, and the others were rejected.
     Done { accepted: u64, refused: ItemErrors },
     /// Post the batch in two halves.
@@ -33,24 +33,24 @@ pub(super) fn step(
     outcome: Result<PostOutcome, ClientError>,
     items: usize,
     skip_invalid: bool,
-) -> Step {
+) -> PostStep {
     let error = match outcome {
         Ok(posted) => return done(posted, items),
         Err(error) => error,
     };
     match error {
-        error if error.asks_for_halves() && items > 1 => Step::Halve,
+        error if error.asks_for_halves() && items > 1 => PostStep::Halve,
         ClientError::Refused {
             status: TOO_LARGE,
             detail,
             ..
-        } if skip_invalid => Step::Leave(vec![(0, detail)]),
-        error if error.is_retryable() => Step::Again(error),
-        error => Step::Refuse(error),
+        } if skip_invalid => PostStep::Leave(vec![(0, detail)]),
+        error if error.is_retryable() => PostStep::Again(error),
+        error => PostStep::Refuse(error),
     }
 }
 
-fn done(posted: PostOutcome, items: usize) -> Step {
+fn done(posted: PostOutcome, items: usize) -> PostStep {
     let PostOutcome {
         accepted,
         item_errors,
@@ -59,12 +59,12 @@ fn done(posted: PostOutcome, items: usize) -> Step {
     let refused = indexes(&item_errors).len() as u64;
     let named = item_errors.iter().all(|(index, _)| *index < items);
     if named && accepted.checked_add(refused) == Some(items as u64) {
-        return Step::Done {
+        return PostStep::Done {
             accepted,
             refused: item_errors,
         };
     }
-    Step::Refuse(ClientError::Unexpected(format!(
+    PostStep::Refuse(ClientError::Unexpected(format!(
         "it accepted {accepted} and refused {refused} of {items} {}",
         agree(items as u64, "item", "items")
     )))
@@ -102,11 +102,13 @@ mod tests {
     /// The step as a word.
     fn word(outcome: Result<PostOutcome, ClientError>, items: usize, skip_invalid: bool) -> String {
         match step(outcome, items, skip_invalid) {
-            Step::Done { accepted, refused } => format!("done {accepted} {:?}", indexes(&refused)),
-            Step::Halve => "halve".into(),
-            Step::Leave(item_errors) => format!("leave {:?}", indexes(&item_errors)),
-            Step::Again(_) => "again".into(),
-            Step::Refuse(_) => "refuse".into(),
+            PostStep::Done { accepted, refused } => {
+                format!("done {accepted} {:?}", indexes(&refused))
+            }
+            PostStep::Halve => "halve".into(),
+            PostStep::Leave(item_errors) => format!("leave {:?}", indexes(&item_errors)),
+            PostStep::Again(_) => "again".into(),
+            PostStep::Refuse(_) => "refuse".into(),
         }
     }
 

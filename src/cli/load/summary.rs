@@ -15,13 +15,13 @@ use serde::Serialize;
 use super::amounts::AmountsSummary;
 use super::misses::Compared;
 use super::{Load, LoadError, is_complete};
-use crate::cli::void_check::Effect;
+use crate::cli::void_check::VoidEffect;
 
 /// A number that the reader and the poster share.
 #[derive(Default)]
-pub(super) struct Total(AtomicU64);
+pub(super) struct SharedCount(AtomicU64);
 
-impl Total {
+impl SharedCount {
     pub(super) fn add(&self, count: u64) {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
@@ -57,22 +57,22 @@ impl TimeRange {
 
 /// Totals over all files. Fields shared with [`Summary`] are documented there.
 #[derive(Default)]
-pub(super) struct Totals {
-    pub lines: Total,
-    pub trimmed: Total,
-    pub read_valid: Total,
-    pub read_invalid: Total,
-    pub left_out: Total,
+pub(super) struct LoadTotals {
+    pub lines: SharedCount,
+    pub trimmed: SharedCount,
+    pub read_valid: SharedCount,
+    pub read_invalid: SharedCount,
+    pub left_out: SharedCount,
     /// Valid rows that the service has left out, because their tenant is erased.
-    pub erased: Total,
-    pub refused: Total,
-    pub accepted: Total,
-    pub new: Total,
+    pub erased: SharedCount,
+    pub refused: SharedCount,
+    pub accepted: SharedCount,
+    pub new: SharedCount,
     /// Acknowledged items of which it is not known whether they were new.
-    pub maybe_new: Total,
+    pub maybe_new: SharedCount,
     /// Includes items in flight, so that the total is right whenever posting is abandoned.
-    pub in_doubt: Total,
-    pub retries: Total,
+    pub in_doubt: SharedCount,
+    pub retries: SharedCount,
     pub times: Mutex<TimeRange>,
 }
 
@@ -126,7 +126,7 @@ pub(super) struct Summary {
     compared: Option<Compared>,
     /// What a checked void has taken back, or in a dry run would.
     #[serde(flatten)]
-    effect: Option<Effect>,
+    effect: Option<VoidEffect>,
 }
 
 impl Summary {

@@ -9,15 +9,16 @@ use std::sync::Arc;
 
 use futures_util::stream;
 use headcount_client::command::ServiceClient;
-use headcount_import::{Reading, Shown, ShownTime};
+use headcount_import::{ImportedReading, Shown, ShownTime};
 use headcount_model::Quarter;
 use parking_lot::Mutex;
 
 use super::amounts::values;
-use super::held::Held;
+use super::held::HeldBatches;
 use super::{Load, LoadError, post_all};
 use crate::cli::void_check::{
-    CheckError, Claim, Effect, Fault, LookUp, Place, Rows, check, check_scope, refusal,
+    CheckError, Claim, LookUp, VoidEffect, VoidFault, VoidRowPlace, VoidRows, check, check_scope,
+    refusal,
 };
 
 /// Whether a void looks its ids up first.
@@ -30,10 +31,10 @@ pub(crate) enum Check {
 /// What the reading thread collects for the check, and what the check finds.
 #[derive(Default)]
 pub(super) struct Voiding {
-    rows: Mutex<Rows>,
-    /// The name of each file, by its number in a [`Place`].
+    rows: Mutex<VoidRows>,
+    /// The name of each file, by its number in a [`VoidRowPlace`].
     files: Mutex<Vec<Arc<str>>>,
-    pub effect: Mutex<Option<Effect>>,
+    pub effect: Mutex<Option<VoidEffect>>,
 }
 
 impl Voiding {
@@ -52,11 +53,11 @@ impl Voiding {
         let added = self
             .rows
             .lock()
-            .add(names, Place { row, file, line }, shown);
+            .add(names, VoidRowPlace { row, file, line }, shown);
         added.map_err(|error| io::Error::other(CheckError::Temporary(error)))
     }
 
-    fn file_of(&self, place: Place) -> Arc<str> {
+    fn file_of(&self, place: VoidRowPlace) -> Arc<str> {
         Arc::clone(&self.files.lock()[place.file])
     }
 }
@@ -75,7 +76,7 @@ pub(super) fn shown_by_item(seconds: Option<i64>, other: &Shown) -> Shown {
 }
 
 /// What a reading's row shows: what flags select, and for the rest what `other` cells have.
-pub(super) fn shown_by_reading(reading: &Reading<'_>, other: Shown) -> Shown {
+pub(super) fn shown_by_reading(reading: &ImportedReading<'_>, other: Shown) -> Shown {
     let options = reading.columns;
     let has_revision = options.revision.is_some() || options.revision_column.is_some();
     let amounts = values(reading).map(|(meter, amount)| (meter.to_owned(), Some(amount)));
@@ -107,7 +108,7 @@ impl RowSet {
 }
 
 /// Voids the `held` rows. A failure is recorded in `load`.
-pub(super) async fn void_all(load: &Load, service: ServiceClient, held: Held) {
+pub(super) async fn void_all(load: &Load, service: ServiceClient, held: HeldBatches) {
     let skipped = match load.check {
         _ if load.check_stop().is_err() => return,
         Check::LookUp => check_all(load, &service).await,
@@ -141,7 +142,7 @@ async fn check_all(load: &Load, service: &ServiceClient) -> Result<RowSet, Check
         of_correction: args.revision.is_some_and(|revision| revision > 0),
     };
     let mut skipped = RowSet::default();
-    let refused = |claim: &Claim, fault: &Fault| {
+    let refused = |claim: &Claim, fault: &VoidFault| {
         load.totals.refused.add(claim.rows);
         claim.numbers.iter().for_each(|row| skipped.insert(*row));
         if args.skip_invalid || args.dry_run {

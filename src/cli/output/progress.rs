@@ -13,17 +13,17 @@ use super::print::{print_error, print_json_error};
 
 /// Interval between lines of progress without a terminal.
 const NOTICE_EVERY: Duration = Duration::from_secs(10);
-/// Interval between two steps of the spinner in [`Progress::during`].
+/// Interval between two steps of the spinner in [`ProgressLine::during`].
 const TICK_EVERY: Duration = Duration::from_millis(250);
 
-pub(crate) struct Progress {
+pub(crate) struct ProgressLine {
     spinner: ProgressBar,
     next_notice: Mutex<Instant>,
     /// Whether a log gets JSON.
     is_json: bool,
 }
 
-impl Progress {
+impl ProgressLine {
     /// Shows `waiting` on a terminal. A log gets the first text that follows.
     pub(crate) fn new(waiting: &'static str) -> Self {
         let spinner = if std::io::stderr().is_terminal() {
@@ -90,7 +90,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for ProgressLine {
     fn drop(&mut self) {
         self.clear();
     }

@@ -26,8 +26,8 @@ use args::{ChangeArgs, ChangeOptions, ProgressArgs};
 use headcount_client::{ClientError, CounterStatus, PublicClient};
 use headcount_model::plural::counted;
 use headcount_replication::{CounterChange, CounterName};
-use plan::Plan;
-use progress::{Listed, Progress, Stage, with_earlier_answers};
+use plan::PlacementPlan;
+use progress::{ChangeProgress, ChangeStage, ListedReplicas, with_earlier_answers};
 
 /// Interval at which the coordinator is asked for the progress.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,11 +54,11 @@ pub(crate) async fn placement(command: &PlacementCommand) -> Result<bool, Operat
         PlacementCommand::Status(args) => {
             let mut watch = Watch::new(args, &args.division)?;
             if args.wait {
-                watch.until(Stage::Finished).await?;
+                watch.until(ChangeStage::Finished).await?;
                 return Ok(true);
             }
-            let Progress { stage, text, .. } = watch.look().await?;
-            Ok(print(&format!("{stage:?}: {text}.\n")) && stage == Stage::Finished)
+            let ChangeProgress { stage, text, .. } = watch.look().await?;
+            Ok(print(&format!("{stage:?}: {text}.\n")) && stage == ChangeStage::Finished)
         }
     }
 }
@@ -72,7 +72,7 @@ fn change_of(args: &ChangeArgs) -> Result<CounterChange, OperatorError> {
 }
 
 fn show(division: &DivisionArgs, json: bool) -> bool {
-    let plan = Plan::of(division);
+    let plan = PlacementPlan::of(division);
     if json {
         print_json(&plan)
     } else {
@@ -141,7 +141,11 @@ async fn apply(
                 listed = with_earlier_answers(watch.listed().await?, listed);
             }
         }
-        let objection = Listed::new(&listed).objection(&Plan::of(before), change, options.gone);
+        let objection = ListedReplicas::new(&listed).objection(
+            &PlacementPlan::of(before),
+            change,
+            options.gone,
+        );
         if let Some(why) = objection {
             return Err(refused(format!(
                 "{why}; --force does it anyway, and may lose data for good"
@@ -166,18 +170,18 @@ async fn apply(
     }
     if let Some(name) = gone {
         watch.gone = Some(name.clone());
-        watch.until(Stage::Retiring).await?;
+        watch.until(ChangeStage::Retiring).await?;
         remove_gone(options, &next, name, &mut watch).await?;
     }
     if options.gone || options.progress.wait {
-        watch.until(Stage::Finished).await?;
+        watch.until(ChangeStage::Finished).await?;
     }
     Ok(true)
 }
 
 /// The text of the confirmation prompt.
 fn consequences(next: &DivisionArgs, gone: Option<&CounterName>) -> String {
-    let mut text = Plan::of(next).summary();
+    let mut text = PlacementPlan::of(next).summary();
     let counters = next.counters().present().len();
     let replicas = next.whole().replicas;
     if counters < replicas {
@@ -236,7 +240,7 @@ async fn remove_gone(
 /// Follows a change at a coordinator.
 struct Watch {
     client: PublicClient,
-    plan: Plan,
+    plan: PlacementPlan,
     /// The counter whose queues this command deletes.
     gone: Option<CounterName>,
     /// Hidden without a terminal.
@@ -250,7 +254,7 @@ impl Watch {
         let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
         Ok(Self {
             client: public_client(&args.node, &args.key.key)?,
-            plan: Plan::of(division),
+            plan: PlacementPlan::of(division),
             gone: None,
             bar: ProgressBar::no_length().with_style(style),
             told: String::new(),
@@ -261,9 +265,9 @@ impl Watch {
         in_time(self.client.counters()).await
     }
 
-    async fn look(&self) -> Result<Progress, OperatorError> {
+    async fn look(&self) -> Result<ChangeProgress, OperatorError> {
         let listed = self.listed().await?;
-        let listed = Listed::new(&listed);
+        let listed = ListedReplicas::new(&listed);
         match listed.mismatch(&self.plan) {
             Some(why) => Err(refused(why)),
             None => Ok(listed.progress(&self.plan, self.gone.as_ref())),
@@ -280,14 +284,14 @@ impl Watch {
     }
 
     /// Shows the progress until a stage is reached. The coordinator may restart meanwhile.
-    async fn until(&mut self, wanted: Stage) -> Result<(), OperatorError> {
+    async fn until(&mut self, wanted: ChangeStage) -> Result<(), OperatorError> {
         loop {
             match self.look().await {
-                Ok(Progress { stage, steps, text }) => {
+                Ok(ChangeProgress { stage, steps, text }) => {
                     self.bar.set_length(steps.1);
                     self.bar.set_position(steps.0);
                     self.tell(format!("{stage:?}: {text}"));
-                    if stage == Stage::Finished {
+                    if stage == ChangeStage::Finished {
                         self.bar.finish_and_clear();
                     }
                     if stage >= wanted {

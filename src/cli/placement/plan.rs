@@ -25,7 +25,7 @@ pub(super) struct PlannedReplica {
 
 /// The replicas of a cluster.
 #[derive(Debug, Serialize)]
-pub(super) struct Plan {
+pub(super) struct PlacementPlan {
     pub replicas: Vec<PlannedReplica>,
     /// The former replicas of partitions that any change has moved.
     #[serde(skip)]
@@ -34,7 +34,7 @@ pub(super) struct Plan {
     pub last_change: Option<CounterChange>,
 }
 
-impl Plan {
+impl PlacementPlan {
     pub(super) fn of(division: &DivisionArgs) -> Self {
         let partitioning = division.partitioning();
         let changes = division.counters().changes();

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::plan::{Plan, PlannedReplica};
+use super::plan::{PlacementPlan, PlannedReplica};
 use crate::cli::admin::status::is_silent;
 use headcount_client::CounterStatus;
 use headcount_model::plural::agree;
@@ -19,7 +19,7 @@ const ENDING_MAX_MS: u64 = 60_000;
 
 /// The stages of a change, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stage {
+pub(super) enum ChangeStage {
     /// Not all replicas are complete.
     Copying,
     /// The coordinator still names the earlier replicas.
@@ -31,8 +31,8 @@ pub(super) enum Stage {
 
 /// The state of a change.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Progress {
-    pub stage: Stage,
+pub(super) struct ChangeProgress {
+    pub stage: ChangeStage,
     /// Completed and total steps: one copy per new replica, the switch, and the retirement of the
     /// former replicas.
     pub steps: (u64, u64),
@@ -41,9 +41,9 @@ pub(super) struct Progress {
 }
 
 /// The replicas that a coordinator lists, by name.
-pub(super) struct Listed<'l>(BTreeMap<&'l str, &'l CounterStatus>);
+pub(super) struct ListedReplicas<'l>(BTreeMap<&'l str, &'l CounterStatus>);
 
-impl<'l> Listed<'l> {
+impl<'l> ListedReplicas<'l> {
     pub(super) fn new(listed: &'l [CounterStatus]) -> Self {
         Self(
             listed
@@ -67,7 +67,7 @@ impl<'l> Listed<'l> {
     }
 
     /// Explains how the coordinator's cluster differs from `plan`, if at all.
-    pub(super) fn mismatch(&self, plan: &Plan) -> Option<String> {
+    pub(super) fn mismatch(&self, plan: &PlacementPlan) -> Option<String> {
         let planned = plan.replicas.iter().chain(&plan.former);
         let planned: BTreeSet<&str> = planned.map(|replica| replica.name.as_str()).collect();
         let other = self.0.keys().find(|name| !planned.contains(*name))?;
@@ -78,7 +78,11 @@ impl<'l> Listed<'l> {
     }
 
     /// The progress of the last change of `plan`. The caller deletes the queues of `gone`.
-    pub(super) fn progress(&self, plan: &Plan, gone: Option<&CounterName>) -> Progress {
+    pub(super) fn progress(
+        &self,
+        plan: &PlacementPlan,
+        gone: Option<&CounterName>,
+    ) -> ChangeProgress {
         let new = plan.added().count() as u64;
         let copied = plan
             .added()
@@ -98,17 +102,17 @@ impl<'l> Listed<'l> {
         let (stage, done, text) = if let Some(why) = self.not_complete(plan, None) {
             let words = agree(new, "replica is", "replicas are");
             let text = format!("{copied} of {new} new {words} complete; {why}");
-            (Stage::Copying, copied, text)
+            (ChangeStage::Copying, copied, text)
         } else if is_behind {
             let text = "all replicas are complete; the coordinator switches once it has the change";
-            (Stage::Switching, new, text.to_owned())
+            (ChangeStage::Switching, new, text.to_owned())
         } else if !former.is_empty() {
-            (Stage::Retiring, new + 1, self.retiring(&former, gone))
+            (ChangeStage::Retiring, new + 1, self.retiring(&former, gone))
         } else {
             let text = "all replicas are complete, and none moves";
-            (Stage::Finished, new + 2, text.to_owned())
+            (ChangeStage::Finished, new + 2, text.to_owned())
         };
-        Progress {
+        ChangeProgress {
             stage,
             steps: (done, new + 2),
             text,
@@ -116,7 +120,7 @@ impl<'l> Listed<'l> {
     }
 
     /// What the incomplete replicas are waiting for, ignoring the counter `gone`.
-    fn not_complete(&self, plan: &Plan, gone: Option<&CounterName>) -> Option<String> {
+    fn not_complete(&self, plan: &PlacementPlan, gone: Option<&CounterName>) -> Option<String> {
         let needed = plan
             .replicas
             .iter()
@@ -169,7 +173,7 @@ impl<'l> Listed<'l> {
     /// Why `change` should not follow `plan` now. With `is_gone`, the counter that leaves is down.
     pub(super) fn objection(
         &self,
-        plan: &Plan,
+        plan: &PlacementPlan,
         change: &CounterChange,
         is_gone: bool,
     ) -> Option<String> {
@@ -244,7 +248,7 @@ mod tests {
     }
 
     /// One partition, which moves from `a` to `c` and stays on `b`.
-    fn plan() -> Plan {
+    fn plan() -> PlacementPlan {
         let replica = |counter: &str| PlannedReplica {
             partition: Partition(0),
             counter: name(counter),
@@ -252,7 +256,7 @@ mod tests {
             directory: String::new(),
             new: counter == "c",
         };
-        Plan {
+        PlacementPlan {
             replicas: vec![replica("b"), replica("c")],
             former: vec![replica("a")],
             last_change: Some(CounterChange::Joins(name("c"))),
@@ -287,7 +291,7 @@ mod tests {
 
     #[test]
     fn a_change_goes_through_its_stages() {
-        use Stage::*;
+        use ChangeStage::*;
         for (replicas, stage, done, part) in [
             ("a complete, b complete", Copying, 0, "c must run"),
             (
@@ -317,7 +321,7 @@ mod tests {
             ("b unreachable, c complete", Copying, 1, "b must run"),
             ("b complete, c complete", Finished, 3, "none moves"),
         ] {
-            let progress = Listed::new(&listed(replicas)).progress(&plan(), None);
+            let progress = ListedReplicas::new(&listed(replicas)).progress(&plan(), None);
             assert_eq!((progress.stage, progress.steps), (stage, (done, 3)));
             assert!(progress.text.contains(part), "{progress:?}");
         }
@@ -332,7 +336,9 @@ mod tests {
             (ENDING_MAX_MS, None, true),
         ] {
             replicas[0].last_seen_ms_ago = Some(silent_ms);
-            let text = Listed::new(&replicas).progress(&plan(), gone.as_ref()).text;
+            let text = ListedReplicas::new(&replicas)
+                .progress(&plan(), gone.as_ref())
+                .text;
             assert_eq!(text.contains("start the counter"), is_advised, "{text}");
         }
     }
@@ -341,7 +347,7 @@ mod tests {
     fn retirement_is_not_promised_while_the_disk_is_full() {
         let mut replicas = listed("a complete leaving, b complete, c complete");
         replicas[0].problem = Some("no room".to_owned());
-        let text = Listed::new(&replicas).progress(&plan(), None).text;
+        let text = ListedReplicas::new(&replicas).progress(&plan(), None).text;
         assert!(text.starts_with("a-p0 must read the queue"), "{text}");
     }
 
@@ -365,7 +371,7 @@ mod tests {
             ),
             ("b complete, c complete, d complete", false, Some("d-p0")),
         ] {
-            let why = Listed::new(&listed(replicas)).objection(&plan(), &leaves, is_gone);
+            let why = ListedReplicas::new(&listed(replicas)).objection(&plan(), &leaves, is_gone);
             assert_eq!(why.is_some(), part.is_some(), "{replicas}: {why:?}");
             assert!(why.unwrap_or_default().contains(part.unwrap_or_default()));
         }

@@ -11,7 +11,7 @@ use thiserror::Error;
 use crate::cli::client::connect::connect;
 use crate::cli::client::retry::{RetryArgs, remedy};
 use crate::cli::output::print::{print, print_error};
-use crate::cli::output::progress::Progress;
+use crate::cli::output::progress::ProgressLine;
 use crate::cli::{KeyArgs, UrlArgs};
 use headcount_client::command::ServiceClient;
 use headcount_client::{ClientError, CounterPurge};
@@ -121,7 +121,7 @@ async fn follow_rounds(
 
 /// Returns how the purge ended at each counter.
 async fn follow(service: &ServiceClient, readings: bool) -> Result<Vec<CounterPurge>, ClientError> {
-    let progress = Progress::new("waiting for the counters to begin");
+    let progress = ProgressLine::new("waiting for the counters to begin");
     let begin = || async {
         if readings {
             service.api.begin_readings_purge().await

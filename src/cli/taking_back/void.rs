@@ -15,7 +15,9 @@ use crate::cli::client::connect::connect;
 use crate::cli::client::retry::{remedy, warner};
 use crate::cli::load::{Check, LoadArgs, LoadError, post_files};
 use crate::cli::output::print::{print, print_json};
-use crate::cli::void_check::{CheckError, Effect, LookUp, Place, Rows, check, check_scope};
+use crate::cli::void_check::{
+    CheckError, LookUp, VoidEffect, VoidRowPlace, VoidRows, check, check_scope,
+};
 use headcount_client::ClientError;
 use headcount_client::command::RetryLimits;
 use headcount_import::Shown;
@@ -273,12 +275,12 @@ async fn check_ids(
     tenant: &str,
     ids: &[String],
     args: &LoadArgs,
-) -> Result<Effect, CheckError> {
-    let mut rows = Rows::default();
+) -> Result<VoidEffect, CheckError> {
+    let mut rows = VoidRows::default();
     for (row, id) in (0..).zip(ids) {
-        let place = Place {
+        let place = VoidRowPlace {
             row,
-            ..Place::default()
+            ..VoidRowPlace::default()
         };
         rows.add([tenant, id], place, Shown::default())?;
     }
@@ -294,7 +296,7 @@ async fn check_ids(
 fn print_result(
     tenant: &str,
     ids: &[String],
-    effect: Option<&Effect>,
+    effect: Option<&VoidEffect>,
     args: &LoadArgs,
     target: PostKind,
 ) -> bool {

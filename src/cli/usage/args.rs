@@ -5,9 +5,11 @@
 
 use clap::builder::{ArgPredicate, PossibleValue, PossibleValuesParser};
 use clap::{Args, ValueEnum};
-use headcount_calendar::{Step, zone};
+use headcount_calendar::{BucketStep, zone};
 use headcount_client::{MeterParams, MeterTenants, UsageParams};
-use headcount_model::{Aggregate, BUCKETS_MAX, Decimal, Measure, TenantName, check_meter_name};
+use headcount_model::{
+    Aggregate, BUCKETS_MAX, Decimal, TenantName, UsageMeasure, check_meter_name,
+};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
@@ -42,7 +44,7 @@ pub(crate) struct UsageArgs {
     #[command(flatten)]
     pub list: ListArgs,
     /// What to count. With --meter, the default is sum.
-    #[arg(long, value_name = "WHAT", default_value = Measure::default().as_str(),
+    #[arg(long, value_name = "WHAT", default_value = UsageMeasure::default().as_str(),
           default_value_if("meter", ArgPredicate::IsPresent, AGGREGATES[0].0),
           requires_ifs = AGGREGATES.map(|(name, _)| (name, "meter")), value_parser = measures())]
     pub measure: String,
@@ -112,7 +114,7 @@ pub(crate) struct PeriodArgs {
     /// Split the period into buckets of this length, starting at --from. By default the whole
     /// period is one bucket.
     #[arg(long, value_name = "STEP", help_heading = PERIOD,
-          value_parser = Step::ALL.map(Step::as_str))]
+          value_parser = BucketStep::ALL.map(BucketStep::as_str))]
     pub step: Option<String>,
     /// Time zone of the dates, such as Europe/Berlin. Defaults to the offset in --from, or else
     /// UTC.
@@ -168,15 +170,15 @@ fn amount(text: &str) -> Result<Decimal, String> {
 }
 
 fn measures() -> PossibleValuesParser {
-    let value = |measure: &Measure| {
+    let value = |measure: &UsageMeasure| {
         let mut help = measure.meaning().to_owned();
-        if *measure == Measure::Distinct {
+        if *measure == UsageMeasure::Distinct {
             help += "; with --meter, the distinct values of the dimension named by --of";
         }
         PossibleValue::new(measure.as_str()).help(help)
     };
     let of_meters = AGGREGATES.map(|(name, meaning)| PossibleValue::new(name).help(meaning));
-    PossibleValuesParser::new(Measure::ALL.iter().map(value).chain(of_meters))
+    PossibleValuesParser::new(UsageMeasure::ALL.iter().map(value).chain(of_meters))
 }
 
 /// A format of `headcount usage`.
@@ -258,7 +260,7 @@ impl UsageArgs {
     fn check_window(&self) -> Result<(), InvalidSetting> {
         let fault = match self.window {
             Some(_) if self.meter.is_some() => "meters have no window; drop --window or --meter",
-            Some(_) if Measure::named(&self.measure) != Some(Measure::Distinct) => {
+            Some(_) if UsageMeasure::named(&self.measure) != Some(UsageMeasure::Distinct) => {
                 "a window counts distinct ids; drop --window or --measure"
             }
             Some(_) if self.period.step.is_none() => "it counts steps; add one such as --step day",

@@ -2,14 +2,14 @@
 //!
 //! Invariant: all pages have one period.
 
-use headcount_client::command::List;
+use headcount_client::command::PagedList;
 use headcount_client::{ClientError, PublicClient, UsagePage, UsagePageRequest, UsageParams};
 use jiff::Timestamp;
 
 use super::args::{UsageArgs, UsageFormat};
 use super::layout;
 use super::output::Output;
-use super::pager::{PageText, Report};
+use super::pager::{PageText, UsageReport};
 use crate::cli::client::meter_hint::MeterHint;
 
 const NO_EVENTS: &str = "there are no such events in this period";
@@ -39,7 +39,7 @@ impl<'a> IdReport<'a> {
     }
 }
 
-impl List for IdReport<'_> {
+impl PagedList for IdReport<'_> {
     type Page = UsagePage;
 
     /// The usage of one tenant is a single page.
@@ -68,7 +68,7 @@ impl List for IdReport<'_> {
     }
 }
 
-impl Report for IdReport<'_> {
+impl UsageReport for IdReport<'_> {
     /// The API's maximum page size, in tenants. The server shrinks pages that have many buckets.
     const LIMIT_MAX: usize = 1_000;
 

@@ -5,15 +5,15 @@
 
 use std::collections::BTreeSet;
 
-use headcount_client::command::List;
+use headcount_client::command::PagedList;
 use headcount_client::{ClientError, MeterPage, MeterParams, MeterTenants, PublicClient};
-use headcount_model::{Decimal, Measure, is_mark};
+use headcount_model::{Decimal, UsageMeasure, is_mark};
 use jiff::Timestamp;
 
 use super::UsageArgs;
 use super::meter_layout::MeterLayout;
 use super::output::Output;
-use super::pager::{PageText, Report};
+use super::pager::{PageText, UsageReport};
 use crate::cli::client::known_names::KnownNames;
 use crate::cli::client::listing::ListError;
 
@@ -63,7 +63,9 @@ pub(super) struct MeterReport<'a> {
 
 impl<'a> MeterReport<'a> {
     pub(super) fn new(args: &'a UsageArgs, meter: &'a str) -> Result<Self, ListError> {
-        if Measure::named(&args.measure).is_some_and(|measure| measure != Measure::Distinct) {
+        if UsageMeasure::named(&args.measure)
+            .is_some_and(|measure| measure != UsageMeasure::Distinct)
+        {
             return Err(ListError(format!(
                 "--measure {} counts ids; with --meter, use sum, count, max, latest, distinct or \
                  digest",
@@ -81,7 +83,7 @@ impl<'a> MeterReport<'a> {
     }
 }
 
-impl List for MeterReport<'_> {
+impl PagedList for MeterReport<'_> {
     type Page = MeterPage;
 
     async fn read(
@@ -106,7 +108,7 @@ impl List for MeterReport<'_> {
     }
 }
 
-impl Report for MeterReport<'_> {
+impl UsageReport for MeterReport<'_> {
     /// The maximum number of groups per page. Each page scans the whole period, so large pages are
     /// cheaper.
     const LIMIT_MAX: usize = 10_000;

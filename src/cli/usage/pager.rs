@@ -4,7 +4,7 @@
 //! asked for ends in an error.
 
 use headcount_client::PublicClient;
-use headcount_client::command::{List, PageSize, ServiceClient};
+use headcount_client::command::{PageSize, PagedList, ServiceClient};
 use indicatif::ProgressBar;
 
 use super::UsageArgs;
@@ -20,7 +20,7 @@ pub(super) const WORDING: Wording = Wording {
 };
 
 /// What differs between the reports of ids and of meters.
-pub(super) trait Report: List {
+pub(super) trait UsageReport: PagedList {
     /// The largest `limit` of a page.
     const LIMIT_MAX: usize;
 
@@ -45,7 +45,7 @@ pub(super) struct PageText {
 }
 
 /// Prints all pages. Returns whether all were written.
-pub(super) async fn print_pages<R: Report>(
+pub(super) async fn print_pages<R: UsageReport>(
     args: &UsageArgs,
     service: &ServiceClient,
     report: R,

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use headcount_import::{Shown, Sorter, sorter};
+use headcount_import::{Shown, StringSorter, sorter};
 use headcount_model::ItemHash;
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ type Sorted = Box<dyn Iterator<Item = io::Result<Vec<u8>>>>;
 
 /// Where a row is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub(crate) struct VoidRowPlace {
     /// The row's number among all rows of the void, from 0.
     pub row: u64,
     /// The number of its file.
@@ -30,7 +30,7 @@ pub(crate) struct Place {
 struct Row<T> {
     tenant: T,
     id: T,
-    place: Place,
+    place: VoidRowPlace,
     shown: Shown,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Claim {
     pub tenant: String,
     pub id: String,
     /// The id's first row.
-    pub place: Place,
+    pub place: VoidRowPlace,
     pub rows: u64,
     /// The numbers of all its rows, if they were asked for.
     pub numbers: Vec<u64>,
@@ -49,19 +49,19 @@ pub(crate) struct Claim {
 
 /// The rows of a void. A sorted record has the tenant, a zero byte, the id's hash, the row's
 /// number, and the [`Row`] in JSON.
-pub(crate) struct Rows(Sorter);
+pub(crate) struct VoidRows(StringSorter);
 
-impl Default for Rows {
+impl Default for VoidRows {
     fn default() -> Self {
         Self(sorter())
     }
 }
 
-impl Rows {
+impl VoidRows {
     pub(crate) fn add(
         &mut self,
         [tenant, id]: [&str; 2],
-        place: Place,
+        place: VoidRowPlace,
         shown: Shown,
     ) -> io::Result<()> {
         let hash = ItemHash::of_id(id);
@@ -151,13 +151,13 @@ mod tests {
         fn each_id_comes_once_with_all_its_rows(
             input in prop::collection::vec((0_u8..3, 0_u8..9, 0_i64..4), 0..60),
         ) {
-            let mut rows = Rows::default();
+            let mut rows = VoidRows::default();
             let mut expected = BTreeMap::<_, (Vec<_>, BTreeSet<_>)>::new();
             for (row, (tenant, id, ms)) in (0..).zip(input) {
                 let tenant = format!("t\"{tenant}");
                 let id = id.to_string();
                 let shown = Shown { time: ShownTime::At(ms), ..Shown::default() };
-                let place = Place { row, ..Place::default() };
+                let place = VoidRowPlace { row, ..VoidRowPlace::default() };
                 rows.add([&tenant, &id], place, shown.clone()).expect("added");
                 let of_id = expected.entry((tenant, ItemHash::of_id(&id))).or_default();
                 of_id.0.push(row);

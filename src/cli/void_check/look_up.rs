@@ -9,7 +9,7 @@ use headcount_client::{ClientError, ItemToVoid};
 use headcount_model::PostKind;
 
 use super::claims::{Claim, Claims};
-use super::verdict::{self, Fault, Verdict};
+use super::verdict::{self, VoidFault, VoidVerdict};
 
 /// The service's limits for the ids of one look-up.
 const BATCH_ITEMS_MAX: usize = 10_000;
@@ -53,7 +53,7 @@ impl LookUp<'_> {
     }
 
     /// The verdicts of a batch, in its order. A request or an answer that is too large is halved.
-    pub(super) async fn verdicts(self, batch: &[Claim]) -> Result<Vec<Verdict>, ClientError> {
+    pub(super) async fn verdicts(self, batch: &[Claim]) -> Result<Vec<VoidVerdict>, ClientError> {
         let mut verdicts = Vec::new();
         let mut size = batch.len();
         while let Some(part) = batch[verdicts.len()..].chunks(size).next() {
@@ -71,7 +71,7 @@ impl LookUp<'_> {
         Ok(verdicts)
     }
 
-    async fn ask(self, claims: &[Claim]) -> Result<Vec<Verdict>, ClientError> {
+    async fn ask(self, claims: &[Claim]) -> Result<Vec<VoidVerdict>, ClientError> {
         if self.target.is_of_readings() {
             let ids = Vec::from_iter(claims.iter().map(|claim| claim.id.as_str()));
             let found = self
@@ -95,18 +95,18 @@ impl LookUp<'_> {
     }
 
     /// Explains an unknown id that the service has as the other kind.
-    pub(super) async fn explain_unknown(self, claim: &Claim) -> Fault {
+    pub(super) async fn explain_unknown(self, claim: &Claim) -> VoidFault {
         let (target, fault) = if self.target.is_of_readings() {
-            (PostKind::Voids, Fault::IsItem)
+            (PostKind::Voids, VoidFault::IsItem)
         } else {
-            (PostKind::ReadingVoids, Fault::IsReading)
+            (PostKind::ReadingVoids, VoidFault::IsReading)
         };
         match (Self { target, ..self })
             .ask(std::slice::from_ref(claim))
             .await
             .as_deref()
         {
-            Ok([Verdict::Refused(Fault::Unknown)]) | Err(_) => Fault::Unknown,
+            Ok([VoidVerdict::Refused(VoidFault::Unknown)]) | Err(_) => VoidFault::Unknown,
             Ok(_) => fault,
         }
     }

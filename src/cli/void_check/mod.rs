@@ -19,10 +19,10 @@ use indicatif::HumanCount;
 use serde::Serialize;
 use thiserror::Error;
 
-pub(crate) use self::claims::{Claim, Place, Rows};
+pub(crate) use self::claims::{Claim, VoidRowPlace, VoidRows};
 pub(crate) use self::look_up::LookUp;
-use self::verdict::Verdict;
-pub(crate) use self::verdict::{Fault, OTHER_TIME_MS};
+use self::verdict::VoidVerdict;
+pub(crate) use self::verdict::{OTHER_TIME_MS, VoidFault};
 use super::client::retry::remedy;
 
 /// Maximum number of meters whose amounts are added up.
@@ -57,7 +57,7 @@ pub(crate) enum CheckError {
 
 /// What the voids that passed a check take back. The numbers count ids.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(crate) struct Effect {
+pub(crate) struct VoidEffect {
     pub voided: u64,
     already_voided: u64,
     /// Readings that count in no period any more.
@@ -69,7 +69,7 @@ pub(crate) struct Effect {
     more_meters: bool,
 }
 
-impl Effect {
+impl VoidEffect {
     fn take_back(&mut self, amounts: Vec<(String, Decimal)>) {
         self.voided += 1;
         for (meter, amount) in amounts {
@@ -103,20 +103,20 @@ impl Effect {
 
 /// The result of a check.
 #[derive(Default)]
-pub(crate) struct Checked {
-    pub effect: Effect,
+pub(crate) struct CheckedVoids {
+    pub effect: VoidEffect,
     /// The refused id that comes first in the input.
-    first_refused: Option<(Claim, Fault)>,
+    first_refused: Option<(Claim, VoidFault)>,
     refused: u64,
 }
 
-impl Checked {
+impl CheckedVoids {
     pub(crate) fn has_refused(&self) -> bool {
         self.refused > 0
     }
 
     /// Fails unless all ids may be voided. `place` returns the words before an id's name.
-    pub(crate) fn passed(&self, place: impl Fn(Place) -> String) -> Result<(), CheckError> {
+    pub(crate) fn passed(&self, place: impl Fn(VoidRowPlace) -> String) -> Result<(), CheckError> {
         let Some((claim, fault)) = &self.first_refused else {
             let effect = &self.effect;
             let has_effect = effect.expired == 0 || effect.voided + effect.already_voided > 0;
@@ -136,7 +136,7 @@ impl Checked {
 }
 
 /// Says why an id is not voided.
-pub(crate) fn refusal(claim: &Claim, fault: &Fault) -> String {
+pub(crate) fn refusal(claim: &Claim, fault: &VoidFault) -> String {
     format!(
         "the id {:?} of the tenant {:?} {fault}",
         claim.id, claim.tenant
@@ -147,12 +147,12 @@ pub(crate) fn refusal(claim: &Claim, fault: &Fault) -> String {
 /// not be voided. With `numbered`, such an id has the numbers of its rows.
 pub(crate) async fn check(
     look_up: LookUp<'_>,
-    (rows, numbered): (Rows, bool),
+    (rows, numbered): (VoidRows, bool),
     at_once: usize,
-    mut refused: impl FnMut(&Claim, &Fault),
-) -> Result<Checked, CheckError> {
+    mut refused: impl FnMut(&Claim, &VoidFault),
+) -> Result<CheckedVoids, CheckError> {
     let mut claims = rows.into_claims(numbered)?;
-    let mut checked = Checked::default();
+    let mut checked = CheckedVoids::default();
     let batches = std::iter::from_fn(|| look_up.next_batch(&mut claims).transpose());
     let judged = stream::iter(batches).map(async |batch| {
         let batch = batch?;
@@ -163,11 +163,11 @@ pub(crate) async fn check(
     while let Some(batch) = judged.next().await {
         for (claim, verdict) in batch? {
             match verdict {
-                Verdict::TakesBack(amounts) => checked.effect.take_back(amounts),
-                Verdict::VoidedAlready => checked.effect.already_voided += 1,
-                Verdict::Expired => checked.effect.expired += 1,
-                Verdict::Refused(Fault::Erased) if look_up.passes_erased => {}
-                Verdict::Refused(fault) => {
+                VoidVerdict::TakesBack(amounts) => checked.effect.take_back(amounts),
+                VoidVerdict::VoidedAlready => checked.effect.already_voided += 1,
+                VoidVerdict::Expired => checked.effect.expired += 1,
+                VoidVerdict::Refused(VoidFault::Erased) if look_up.passes_erased => {}
+                VoidVerdict::Refused(fault) => {
                     refused(&claim, &fault);
                     checked.refused += 1;
                     let first = checked.first_refused.as_ref();
@@ -178,7 +178,7 @@ pub(crate) async fn check(
             }
         }
     }
-    if let Some((claim, fault @ Fault::Unknown)) = &mut checked.first_refused {
+    if let Some((claim, fault @ VoidFault::Unknown)) = &mut checked.first_refused {
         *fault = look_up.explain_unknown(claim).await;
     }
     Ok(checked)

@@ -18,18 +18,18 @@ pub(crate) const OTHER_TIME_MS: u64 = 15 * 60 * 1_000;
 
 /// What a void of an id would do.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum VoidVerdict {
     /// It takes back an item, or these amounts of a reading.
     TakesBack(Vec<(String, Decimal)>),
     VoidedAlready,
     /// All amounts of the reading have expired, so the void changes no sum.
     Expired,
-    Refused(Fault),
+    Refused(VoidFault),
 }
 
 /// Why an id is not voided. The text follows the id in a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum VoidFault {
     Unknown,
     IsReading,
     IsItem,
@@ -42,7 +42,7 @@ pub(crate) enum Fault {
     OneRevision,
 }
 
-impl Fault {
+impl VoidFault {
     /// The message without what varies from id to id.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
@@ -55,7 +55,7 @@ impl Fault {
     }
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for VoidFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const ALL_PERIODS: &str = "To take the id out of every period, give it without a time";
         match self {
@@ -109,36 +109,36 @@ pub(super) fn shown_events(claim: &Claim) -> Option<Vec<i64>> {
     Some(times)
 }
 
-pub(super) fn of_item(claim: &Claim, found: ItemLookup) -> Verdict {
+pub(super) fn of_item(claim: &Claim, found: ItemLookup) -> VoidVerdict {
     let is_unread = |shown: &Shown| shown.time == ShownTime::Unread;
-    Verdict::Refused(match found.other_event {
-        _ if found.erased => Fault::Erased,
-        _ if found.voided => return Verdict::VoidedAlready,
-        _ if !found.counted => Fault::Unknown,
-        None => return Verdict::TakesBack(Vec::new()),
-        Some(_) if claim.shown.iter().all(is_unread) => Fault::UnreadTimes,
-        Some(seconds) => Fault::OtherEvent(seconds),
+    VoidVerdict::Refused(match found.other_event {
+        _ if found.erased => VoidFault::Erased,
+        _ if found.voided => return VoidVerdict::VoidedAlready,
+        _ if !found.counted => VoidFault::Unknown,
+        None => return VoidVerdict::TakesBack(Vec::new()),
+        Some(_) if claim.shown.iter().all(is_unread) => VoidFault::UnreadTimes,
+        Some(seconds) => VoidFault::OtherEvent(seconds),
     })
 }
 
 /// With `of_correction`, the input claims to be one revision above 0. The service does not keep
 /// what that revision has replaced, so the void may take more than the input shows.
-pub(super) fn of_reading(claim: &Claim, found: &ReadingLookup, of_correction: bool) -> Verdict {
+pub(super) fn of_reading(claim: &Claim, found: &ReadingLookup, of_correction: bool) -> VoidVerdict {
     let mut faults =
         (found.meters.iter()).filter_map(|(meter, stored)| fault(claim, meter, stored));
     if found.erased {
-        Verdict::Refused(Fault::Erased)
+        VoidVerdict::Refused(VoidFault::Erased)
     } else if found.voided {
-        Verdict::VoidedAlready
+        VoidVerdict::VoidedAlready
     } else if found.meters.is_empty() && found.expired.is_empty() {
-        Verdict::Refused(Fault::Unknown)
+        VoidVerdict::Refused(VoidFault::Unknown)
     } else if found.meters.is_empty() {
-        Verdict::Expired
+        VoidVerdict::Expired
     } else if let Some(fault) = faults
         .next()
-        .or(of_correction.then_some(Fault::OneRevision))
+        .or(of_correction.then_some(VoidFault::OneRevision))
     {
-        Verdict::Refused(fault)
+        VoidVerdict::Refused(fault)
     } else {
         let amounts = found.meters.iter().map(|(meter, stored)| {
             (
@@ -146,12 +146,12 @@ pub(super) fn of_reading(claim: &Claim, found: &ReadingLookup, of_correction: bo
                 Decimal::value(&stored.value).unwrap_or_default(),
             )
         });
-        Verdict::TakesBack(amounts.collect())
+        VoidVerdict::TakesBack(amounts.collect())
     }
 }
 
 /// Why no row shows what counts in `meter`.
-fn fault(claim: &Claim, meter: &str, stored: &MeterValue) -> Option<Fault> {
+fn fault(claim: &Claim, meter: &str, stored: &MeterValue) -> Option<VoidFault> {
     let rows = claim.shown.iter().filter_map(|shown| {
         match shown.amounts.iter().find(|(name, _)| name == meter) {
             Some((_, amount)) => Some((shown, *amount)),
@@ -160,7 +160,7 @@ fn fault(claim: &Claim, meter: &str, stored: &MeterValue) -> Option<Fault> {
     });
     let mut rows = rows.peekable();
     if rows.peek().is_none() {
-        return Some(Fault::OtherMeter(meter.to_owned()));
+        return Some(VoidFault::OtherMeter(meter.to_owned()));
     }
     let value = Decimal::value(&stored.value).ok();
     let time_ms = parse_instant_ms(&stored.time, Numbers::Plain, None).ok();
@@ -175,5 +175,5 @@ fn fault(claim: &Claim, meter: &str, stored: &MeterValue) -> Option<Fault> {
                 .revision
                 .is_none_or(|revision| revision == stored.revision)
     });
-    (!is_shown).then(|| Fault::OtherVersion(meter.to_owned(), stored.clone()))
+    (!is_shown).then(|| VoidFault::OtherVersion(meter.to_owned(), stored.clone()))
 }

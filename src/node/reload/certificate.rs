@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::expiry::{Expiry, timestamp};
+use super::expiry::{CertificateExpiry, timestamp};
 use crate::config::{TlsArgs, check_private};
 use crate::node::NodeError;
 use headcount_http::Certificate;
@@ -61,10 +61,13 @@ fn read([chain, key]: &[PathBuf; 2]) -> Result<Pair, NodeError> {
 }
 
 /// Sets the expiry metric, and logs a near expiry unless it equals `told`. Returns the next `told`.
-fn report_expiry(certificate: &Certificate, told: Option<Expiry>) -> Option<Expiry> {
+fn report_expiry(
+    certificate: &Certificate,
+    told: Option<CertificateExpiry>,
+) -> Option<CertificateExpiry> {
     let at_ms = certificate.expires_ms()?;
     metrics::gauge!(telemetry::CERTIFICATE_EXPIRY).set((at_ms / 1_000) as f64);
-    let expiry = Expiry::if_near(at_ms, now_ms())?;
+    let expiry = CertificateExpiry::if_near(at_ms, now_ms())?;
     if told != Some(expiry) {
         if expiry.has_passed() {
             tracing::error!(%expiry, "certificate expired");
@@ -94,7 +97,7 @@ async fn follow(
     files: [PathBuf; 2],
     mut applied: Pair,
     certificate: Certificate,
-    mut told: Option<Expiry>,
+    mut told: Option<CertificateExpiry>,
 ) -> ! {
     let mut ticks = tokio::time::interval(LOOK_INTERVAL);
     let mut failed = None;

@@ -13,13 +13,13 @@ const NOTICE_DAYS: u64 = 14;
 
 /// A certificate expiry that is near or has passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Expiry {
+pub(crate) struct CertificateExpiry {
     at_ms: u64,
     /// Whole days until expiry; `None` once expired.
     days_left: Option<u64>,
 }
 
-impl Expiry {
+impl CertificateExpiry {
     /// `None` before the warning period. The value changes once a day, and at expiry.
     pub(crate) fn if_near(at_ms: u64, now_ms: u64) -> Option<Self> {
         let days_left = at_ms.checked_sub(now_ms).map(|ms| ms / DAY_MS);
@@ -37,7 +37,7 @@ pub(super) fn timestamp(at_ms: u64) -> Timestamp {
     Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX)
 }
 
-impl Display for Expiry {
+impl Display for CertificateExpiry {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let at = timestamp(self.at_ms);
         match self.days_left {
@@ -58,7 +58,7 @@ mod tests {
     fn expiry_is_reported_from_two_weeks_ahead() {
         let end = 20 * DAY_MS;
         let told = |now_ms| {
-            let text = Expiry::if_near(end, now_ms)?.to_string();
+            let text = CertificateExpiry::if_near(end, now_ms)?.to_string();
             Some(text.split_once(';')?.0.replace("1970-01-21T00:00:00Z", "T"))
         };
         assert_eq!(told(6 * DAY_MS), None);

@@ -6,12 +6,12 @@
 use headcount_model::{Growth, MeterAnswer};
 use headcount_rpc::messages::{
     BackupDone, BackupRequest, CountsAnswers, CountsGroup, ForwardedSpend, GroupedQuery, LossPlan,
-    LossReceipt, LossRequest, Message, NodeCountsGroup, Outcome, ReadGroup, Request, SecretFile,
-    SpendAnswer,
+    LossReceipt, LossRequest, Message, NodeCountsGroup, QueryOutcome, ReadGroup, Request,
+    SecretFile, SpendAnswer,
 };
 use headcount_rpc::{
-    Answer, Contains, ContainsQuery, Counts, CountsQuery, ListQuery, Listing, MeterQuery, Scanned,
-    Status, UsageQuery,
+    Answer, Contains, ContainsQuery, Counts, CountsQuery, ListQuery, Listing, MeterQuery,
+    ScannedUsage, Status, UsageQuery,
 };
 
 #[cfg(not(test))]
@@ -26,14 +26,14 @@ pub(crate) fn run(bytes: &[u8]) {
     check::<Request<ListQuery>>(bytes);
     check::<Answer<Listing>>(bytes);
     check::<Request<UsageQuery>>(bytes);
-    check::<Answer<Scanned>>(bytes);
+    check::<Answer<ScannedUsage>>(bytes);
     check::<ReadGroup>(bytes);
     check::<GroupedQuery<'_, CountsQuery>>(bytes);
-    check::<Outcome<Counts>>(bytes);
+    check::<QueryOutcome<Counts>>(bytes);
     check::<GroupedQuery<'_, ListQuery>>(bytes);
-    check::<Outcome<Listing>>(bytes);
+    check::<QueryOutcome<Listing>>(bytes);
     check::<GroupedQuery<'_, MeterQuery>>(bytes);
-    check::<Outcome<MeterAnswer>>(bytes);
+    check::<QueryOutcome<MeterAnswer>>(bytes);
     check::<Status>(bytes);
     check::<Growth>(bytes);
     check::<SecretFile>(bytes);

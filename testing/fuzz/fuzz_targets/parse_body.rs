@@ -4,7 +4,7 @@
 #![cfg_attr(not(test), no_main)]
 
 use headcount_model::PostKind;
-use headcount_parse::{BodySpec, Encoding, Format, Invalid, parse};
+use headcount_parse::{BodyFormat, BodySpec, Encoding, Invalid, parse};
 
 /// Maximum number of items in a body; small, so that inputs reach the limit.
 const ITEMS_MAX: usize = 100;
@@ -16,7 +16,7 @@ const FAULTS_BYTES: usize = 10_000;
 libfuzzer_sys::fuzz_target!(|input: &[u8]| run(input));
 
 pub(crate) fn run(body: &[u8]) {
-    for format in [Format::Json, Format::Ndjson] {
+    for format in [BodyFormat::Json, BodyFormat::Ndjson] {
         let spec = BodySpec::new(PostKind::Items, Encoding::Plain(format), ITEMS_MAX);
         let whole = parse(&spec, body, 0, Invalid::RefusesAll.into());
         let mut left = FAULTS_BYTES;

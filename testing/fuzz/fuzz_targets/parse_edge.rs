@@ -6,7 +6,7 @@
 #![cfg_attr(not(test), no_main)]
 
 use headcount_http::fuzzing::{query, unpacked};
-use headcount_import::{Event, Input, Options, ReadError, TimeFormat, TimeOptions};
+use headcount_import::{FileReadError, ImportOptions, Input, ReaderEvent, TimeFormat, TimeOptions};
 use headcount_keys::keys_again;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -54,11 +54,11 @@ fn query_string(raw: &str) {
 fn file(bytes: &[u8]) {
     times(bytes);
     for no_header in [false, true] {
-        let options = Options {
+        let options = ImportOptions {
             no_header,
             id_column: no_header.then(|| "1".to_owned()),
             tenant_column: no_header.then(|| "2".to_owned()),
-            ..Options::default()
+            ..ImportOptions::default()
         };
         let found = items(bytes, &options, EVENTS_MAX);
         // No item can be taken for this header, because none has a control character.
@@ -67,9 +67,9 @@ fn file(bytes: &[u8]) {
             let [id, tenant] = item.each_ref().map(|field| field.replace('"', "\"\""));
             text += &format!("\"{id}\",\"{tenant}\",1\n");
         }
-        let options = Options {
+        let options = ImportOptions {
             id_column: Some("\x01".to_owned()),
-            ..Options::default()
+            ..ImportOptions::default()
         };
         assert_eq!(items(text.as_bytes(), &options, usize::MAX), found);
     }
@@ -87,16 +87,16 @@ fn times(bytes: &[u8]) {
             format,
             suffix: None,
         };
-        let options = Options {
+        let options = ImportOptions {
             time: Some(time),
-            ..Options::default()
+            ..ImportOptions::default()
         };
         let found = items(text.as_bytes(), &options, EVENTS_MAX);
         assert!(found.iter().all(|item| item == &["1", "a"]));
     }
 }
 
-fn items(bytes: &[u8], options: &Options, mut events_left: usize) -> Vec<[String; 2]> {
+fn items(bytes: &[u8], options: &ImportOptions, mut events_left: usize) -> Vec<[String; 2]> {
     let mut items = Vec::new();
     let input = Input {
         name: "-",
@@ -104,10 +104,10 @@ fn items(bytes: &[u8], options: &Options, mut events_left: usize) -> Vec<[String
         file: None,
     };
     let _ = headcount_import::read(input, None, &[], options, &mut |event| {
-        if let Event::Item { id, tenant, .. } = event {
+        if let ReaderEvent::Item { id, tenant, .. } = event {
             items.push([id, tenant].map(str::to_owned));
         }
-        events_left = events_left.checked_sub(1).ok_or(ReadError::Stopped)?;
+        events_left = events_left.checked_sub(1).ok_or(FileReadError::Stopped)?;
         Ok(())
     });
     items

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use headcount_model::{GroupName, PostKind, item_count};
 use headcount_parse::{
-    BodySpec, Encoding, FieldNames, Format, Invalid, Items, ParseError, parse, parse_binary,
+    BodyFormat, BodySpec, Encoding, FieldNames, Invalid, Items, ParseError, parse, parse_binary,
 };
 
 /// Maximum number of events in a body; small, so that inputs reach the limit.
@@ -53,7 +53,7 @@ pub(crate) fn run(body: &[u8]) {
         time_field: Some("time".to_owned()),
         ..FieldNames::default()
     });
-    for format in [Format::Json, Format::Ndjson] {
+    for format in [BodyFormat::Json, BodyFormat::Ndjson] {
         let plain = Encoding::Plain(format);
         let mut spec = BodySpec::new(PostKind::Items, plain, ITEMS_MAX);
         let items = parse(&spec, body, 0, Invalid::IsLeftOut(&mut |_| true).into());
@@ -64,7 +64,7 @@ pub(crate) fn run(body: &[u8]) {
         let mut named = events(plain);
         named.names = Some(names.clone());
         assert_eq!(read(named), expected);
-        if format == Format::Json {
+        if format == BodyFormat::Json {
             let one = read(events(Encoding::CloudEvent));
             assert_eq!(one.or(read(events(Encoding::CloudEventBatch))), expected);
         }

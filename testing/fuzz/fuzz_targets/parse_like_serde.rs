@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use headcount_model::{ItemHash, PostKind, TenantName, check_item_id};
-use headcount_parse::{BodySpec, Encoding, Format, Invalid, Items, ParseError, parse};
+use headcount_parse::{BodyFormat, BodySpec, Encoding, Invalid, Items, ParseError, parse};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -14,7 +14,11 @@ use serde_json::value::RawValue;
 const ITEMS_MAX: usize = 100;
 
 fn parse_json(body: &[u8]) -> Result<Items, ParseError> {
-    let spec = BodySpec::new(PostKind::Items, Encoding::Plain(Format::Json), ITEMS_MAX);
+    let spec = BodySpec::new(
+        PostKind::Items,
+        Encoding::Plain(BodyFormat::Json),
+        ITEMS_MAX,
+    );
     parse(&spec, body, 0, Invalid::RefusesAll.into())
 }
 

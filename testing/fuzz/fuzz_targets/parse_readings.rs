@@ -6,7 +6,7 @@
 use headcount_model::{
     Decimal, EntryKey, GroupName, Order, PageEnd, PostKind, Version, item_count,
 };
-use headcount_parse::{BodySpec, Encoding, Format, Invalid, Mapping, parse, structured};
+use headcount_parse::{BodyFormat, BodySpec, Encoding, Invalid, Mapping, parse, structured};
 
 /// Maximum number of readings in a body; small, so that inputs reach the limit.
 const ITEMS_MAX: usize = 100;
@@ -38,7 +38,7 @@ pub(crate) fn run(body: &[u8]) {
         dimensions: Some(named("type", "type")),
         revision_field: None,
     };
-    for format in [Format::Json, Format::Ndjson] {
+    for format in [BodyFormat::Json, BodyFormat::Ndjson] {
         check(&Mapping::default(), Encoding::Plain(format), body);
         check(&mapping, Encoding::Plain(format), body);
     }

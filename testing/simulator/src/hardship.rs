@@ -16,7 +16,7 @@ use crate::missed_move::miss_move;
 use crate::operator;
 use crate::plan::Plan;
 use crate::{moves, restores, surroundings, twins};
-use headcount_store::disk::sim_disk::Fault;
+use headcount_store::disk::sim_disk::DiskFault;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -209,8 +209,8 @@ async fn strike(
 ) {
     match hardship {
         Hardship::CounterDies => restart(cluster, name, Death::Process).await,
-        Hardship::PowerIsLost => break_disk(cluster, name, Fault::Crash).await,
-        Hardship::DiskFails => break_disk(cluster, name, Fault::Error).await,
+        Hardship::PowerIsLost => break_disk(cluster, name, DiskFault::Crash).await,
+        Hardship::DiskFails => break_disk(cluster, name, DiskFault::Error).await,
         Hardship::DiskIsFull => fill_disk(cluster, name).await,
         Hardship::DiskIsLost if may_lose_disk(cluster, name) => {
             cluster.note_loss(name);
@@ -276,7 +276,7 @@ async fn restart_coordinator(cluster: &SimCluster, coordinator: usize) {
 
 async fn fill_disk(cluster: &SimCluster, name: &str) {
     let world = &cluster.world;
-    let fault = Fault::Full(world.below(SPACE_BYTES_MAX));
+    let fault = DiskFault::Full(world.below(SPACE_BYTES_MAX));
     cluster.break_disk(name, fault, world.below(OPERATIONS_MAX));
     world.pause(BROKEN_MS).await;
     cluster.repair_disk(name);
@@ -348,7 +348,7 @@ pub(crate) async fn restart(cluster: &Arc<SimCluster>, name: &str, death: Death)
 }
 
 /// Breaks a counter's disk at some operation, and restarts the counter after that.
-async fn break_disk(cluster: &Arc<SimCluster>, name: &str, fault: Fault) {
+async fn break_disk(cluster: &Arc<SimCluster>, name: &str, fault: DiskFault) {
     cluster.check_tasks();
     let after = cluster.world.below(OPERATIONS_MAX);
     cluster.break_disk(name, fault, after);
@@ -366,7 +366,7 @@ async fn break_disk(cluster: &Arc<SimCluster>, name: &str, fault: Fault) {
         }
     }
     let death = match fault {
-        Fault::Crash => Death::Power,
+        DiskFault::Crash => Death::Power,
         _ => Death::Process,
     };
     cluster.kill_counter(name, death);

@@ -20,7 +20,7 @@ use headcount_counter::{Backups, Handover, LocalCounter};
 use headcount_log_amqp::{Announcement, Presence, Role};
 use headcount_replication::{CounterName, Epoch, Restored};
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
-use headcount_store::disk::sim_disk::{Fault, SimDisk};
+use headcount_store::disk::sim_disk::{DiskFault, SimDisk};
 use headcount_store::disk::{DiskOptions, DiskReader, DiskStore};
 use headcount_store::{Store, StoreReader};
 
@@ -293,11 +293,11 @@ impl SimCluster {
     }
 
     /// Injects a fault into a counter's disk, `after` operations ahead.
-    pub(crate) fn break_disk(&self, name: &str, fault: Fault, after: u64) {
+    pub(crate) fn break_disk(&self, name: &str, fault: DiskFault, after: u64) {
         self.world
             .tell(format_args!("{name}: {fault:?} after {after} operations"));
         if let Some(machine) = self.counters.lock().get_mut(name) {
-            machine.is_faulty |= matches!(fault, Fault::Crash | Fault::Error);
+            machine.is_faulty |= matches!(fault, DiskFault::Crash | DiskFault::Error);
             machine.disk.inject(fault, after);
         }
     }

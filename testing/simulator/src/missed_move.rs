@@ -13,7 +13,7 @@ use crate::cluster::SimCluster;
 use crate::hardship::NOTICED_MAX;
 use crate::machine::Death;
 use crate::moves::{Retirement, announce_move, begin_move};
-use headcount_store::disk::sim_disk::Fault;
+use headcount_store::disk::sim_disk::DiskFault;
 
 /// After this time, a counter considers a silent coordinator dead.
 const ASLEEP: Duration = Duration::from_secs(12);
@@ -44,7 +44,7 @@ pub(crate) async fn miss_move(
     let next = begin_move(cluster, name, &format!("n{}", world.below(1 << 20)));
     cluster.start_counter(&next);
     let has_caught_up = until(|| cluster.complete().contains_key(&next)).await;
-    cluster.break_disk(name, Fault::FullCopying(0), 1);
+    cluster.break_disk(name, DiskFault::FullCopying(0), 1);
     cluster.kill_counter(&next, Death::Process);
     sleeper.supervisor.pause().end();
     sleep(STEP).await;

@@ -28,7 +28,7 @@ use headcount_log_amqp::{AmqpOptions, HeardNode, Nodes, Rename, Role};
 use headcount_replication::{CounterName, Holders, is_senior_replica, is_younger_replica};
 use headcount_runtime::supervisor::{Ended, Task};
 use headcount_store::StoreReader;
-use headcount_store::disk::sim_disk::Fault;
+use headcount_store::disk::sim_disk::DiskFault;
 
 /// The longest time that a directory takes to be renamed or deleted, in milliseconds. Long, so that
 /// processes die between the steps of a retirement.
@@ -162,7 +162,11 @@ pub(crate) async fn replace_counter(cluster: &Arc<SimCluster>, name: &str, coord
     if cluster.names().len() > 1 && world.happens(25) {
         // A full disk is a common reason for a move. The fault lasts until a restart, or until all
         // faults end.
-        cluster.break_disk(name, Fault::FullCopying(world.below(SPACE_BYTES_MAX)), 1);
+        cluster.break_disk(
+            name,
+            DiskFault::FullCopying(world.below(SPACE_BYTES_MAX)),
+            1,
+        );
     }
     let next = begin_move(cluster, name, &format!("n{number}"));
     if world.happens(50) {

@@ -17,7 +17,7 @@ use crate::run::HEALING_MAX;
 use crate::{lasting_faults, losses, missed_move, operator, surroundings};
 use headcount_model::TenantName;
 use headcount_store::StoreReader;
-use headcount_store::disk::sim_disk::Fault;
+use headcount_store::disk::sim_disk::DiskFault;
 
 /// Long enough for some posts, and for every node to act on what has happened.
 const STEP: Duration = Duration::from_secs(8);
@@ -338,7 +338,7 @@ impl Scene<'_> {
         while !cluster.complete().contains_key(&new[0]) && !cluster.world.is_over() {
             self.start(&new).await;
         }
-        cluster.break_disk(name, Fault::FullCopying(0), 1);
+        cluster.break_disk(name, DiskFault::FullCopying(0), 1);
         sleep(2 * STEP).await;
         if cluster.has_all(name) {
             let why = "the scenario needs a counter that can't read its queue";

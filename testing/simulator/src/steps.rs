@@ -15,10 +15,10 @@ use crate::cluster::SimCluster;
 use crate::machine::RunningCounter;
 use crate::spends;
 use headcount_log::wire;
-use headcount_model::{GroupName, ItemHash, Measure, Usage};
+use headcount_model::{GroupName, ItemHash, Usage, UsageMeasure};
 use headcount_replication::{AcceptanceEffect, Batch, Epoch, LossId, Requirement};
 use headcount_rpc::{
-    Answer, Contains, ContainsQuery, CountsQuery, Listing, Query, Replica, Scanned, UsageQuery,
+    Answer, Contains, ContainsQuery, CountsQuery, Listing, Query, Replica, ScannedUsage, UsageQuery,
 };
 use headcount_store::StoreReader;
 
@@ -73,7 +73,8 @@ impl CoveredItems {
         {
             return Some("an answer shows an item that it does not cover".to_owned());
         }
-        if let Some((query, Scanned::Usage(each))) = query.downcast_ref().zip(value.downcast_ref())
+        if let Some((query, ScannedUsage::Usage(each))) =
+            query.downcast_ref().zip(value.downcast_ref())
         {
             return self.excess_usage(query, each);
         }
@@ -109,10 +110,10 @@ impl CoveredItems {
                     .filter(|(group, _)| groups.contains(group));
                 let covered = covered.map(|(_, hashes)| hashes.len() as u64).sum::<u64>();
                 let shown = match query.measure() {
-                    Measure::Distinct => usage.sightings,
+                    UsageMeasure::Distinct => usage.sightings,
                     // Here `sightings` spans all tenants. Each new id has a sighting in the period,
                     // so `total` is a lower bound.
-                    Measure::New => usage.total,
+                    UsageMeasure::New => usage.total,
                 };
                 (shown > covered).then(|| {
                     format!("an answer has {shown} sightings of {tenant} and covers {covered}")

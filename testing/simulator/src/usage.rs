@@ -12,7 +12,7 @@ use headcount_checker::{
     self as checker, Consistency, Flags, ORIGIN_S, QUARTER_S, Read, Shown, What,
 };
 use headcount_model::{
-    GroupKind, ItemHash, Measure, Period, Quarter, TenantItems, TenantName, UsageKind,
+    GroupKind, ItemHash, Period, Quarter, TenantItems, TenantName, UsageKind, UsageMeasure,
 };
 use headcount_store::disk::DiskReader;
 use headcount_store::usage::UsageOf;
@@ -122,8 +122,8 @@ fn scan(store: &DiskReader, usage: &checker::Usage) -> Result<Shown, StoreError>
         tenants: vec![TenantName::new(&usage.tenant).expect("clients choose valid names")],
         period: Period::new(boundaries.collect()).expect("boundaries ascend"),
         measure: match usage.measure {
-            checker::Measure::Distinct => Measure::Distinct,
-            checker::Measure::New => Measure::New,
+            checker::Measure::Distinct => UsageMeasure::Distinct,
+            checker::Measure::New => UsageMeasure::New,
         },
         shape: UsageKind::Plain,
     };

@@ -1,6 +1,6 @@
 //! What the earlier closings have billed each tenant, read from their indexes.
 //!
-//! Invariant: memory does not grow with the number of closings. All tenants have a [`Balance`],
+//! Invariant: memory does not grow with the number of closings. All tenants have a [`DigestBalance`],
 //! which sums their periods. An [`Account`] has each period, and exists only while its tenant is
 //! being closed.
 
@@ -14,17 +14,17 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use headcount_model::{Decimal, Digest, ItemHash};
-use headcount_runtime::sort::{SORT_BYTES_MAX, Sorted, Sorter};
+use headcount_runtime::sort::{RecordSorter, SORT_BYTES_MAX, Sorted};
 use serde::Deserialize;
 
 use crate::error::{At, Error};
-use crate::format::index::{Digests, Record};
-use crate::format::manifest::Manifest;
+use crate::format::index::{Digests, StretchRecord};
+use crate::format::manifest::ClosingManifest;
 use crate::schedule::periods::Periods;
 
 /// A tenant's digests, summed over its open periods.
 #[derive(Debug, Default)]
-pub(crate) struct Balance {
+pub(crate) struct DigestBalance {
     /// The number of periods that are final for this tenant, because it was erased.
     pub erased_periods: usize,
     /// The digests of the erased periods. `digests` covers the later periods.
@@ -36,14 +36,14 @@ pub(crate) struct Balance {
     final_digest: Digest,
 }
 
-impl Balance {
+impl DigestBalance {
     /// Whether final periods have usage that is not refunded, erased or expired.
     pub(crate) fn has_final_usage(&self) -> bool {
         self.final_digest != Digest::default()
     }
 }
 
-pub(crate) type Balances = BTreeMap<String, Balance>;
+pub(crate) type Balances = BTreeMap<String, DigestBalance>;
 
 /// What has been billed for one period of a tenant.
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ pub(crate) struct Booked {
     pub digests: Digests,
     pub measures: BTreeMap<String, Decimal>,
     /// Oldest first, and without their voids and measures.
-    pub records: Vec<Record>,
+    pub records: Vec<StretchRecord>,
 }
 
 /// What has been billed for each of a tenant's open periods.
@@ -72,7 +72,7 @@ impl Account {
         Ok(account)
     }
 
-    fn add(&mut self, mut record: Record, open: &Range<usize>) {
+    fn add(&mut self, mut record: StretchRecord, open: &Range<usize>) {
         for hash in take(&mut record.unvoided) {
             self.voided.remove(&hash);
         }
@@ -107,10 +107,10 @@ fn each_line(
 /// Reads all tenants' balances, and passes each record to `visit`. The indexes must have been
 /// verified.
 pub(crate) fn balances(
-    closed: &[&Manifest],
+    closed: &[&ClosingManifest],
     indexes: &[PathBuf],
     periods: &Periods,
-    mut visit: impl FnMut(&Record),
+    mut visit: impl FnMut(&StretchRecord),
 ) -> Result<Balances, Error> {
     let mut balances = Balances::new();
     for (number, manifest) in closed.iter().enumerate() {
@@ -119,7 +119,7 @@ pub(crate) fn balances(
         }
     }
     each_line(indexes, |line, path| {
-        let record: Record = serde_json::from_str(line).at(path)?;
+        let record: StretchRecord = serde_json::from_str(line).at(path)?;
         if record.closing >= closed.len() || record.period > record.closing {
             return Err(Error::damaged(
                 path,
@@ -160,7 +160,7 @@ impl Accounts {
             #[serde(borrow)]
             tenant: Cow<'a, str>,
         }
-        let mut sorter = Sorter::new(scratch, SORT_BYTES_MAX);
+        let mut sorter = RecordSorter::new(scratch, SORT_BYTES_MAX);
         let mut sequence = 0_u64;
         each_line(indexes, |line, path| {
             let Named { tenant } = serde_json::from_str(line).at(path)?;

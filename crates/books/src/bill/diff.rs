@@ -12,9 +12,9 @@ use std::iter::Peekable;
 use std::path::Path;
 
 use headcount_model::{Precedence, Version, VersionParts};
-use headcount_runtime::sort::Sorter;
+use headcount_runtime::sort::RecordSorter;
 
-use crate::format::line::{Entry, Line};
+use crate::format::line::{Line, LineFields};
 
 /// Where an entry comes from: the service's list, or a line of the books.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Provenance {
 
 /// Why a change may show that the service has lost data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Doubt {
+pub(crate) enum SignOfLoss {
     /// The entry was billed, but neither the entry nor a successor is listed.
     Gone,
     /// The entry was refunded as corrected, but is listed again.
@@ -50,21 +50,21 @@ pub(crate) enum Doubt {
     Unvoided,
 }
 
-impl Doubt {
+impl SignOfLoss {
     const ALL: [Self; 3] = [Self::Gone, Self::Uncorrected, Self::Unvoided];
 }
 
 /// What an entry does to the books.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Effect {
+pub(crate) struct EntryEffect {
     /// 1 to bill the entry, -1 to refund it, 0 to write no line.
     pub sign: i8,
     /// Whether the entry counts in its period after this closing.
     pub is_kept: bool,
-    pub doubt: Option<Doubt>,
+    pub doubt: Option<SignOfLoss>,
 }
 
-impl Effect {
+impl EntryEffect {
     pub(crate) const NEW: Self = Self {
         sign: 1,
         ..Self::KEPT
@@ -78,24 +78,29 @@ impl Effect {
 
 /// An entry with its effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Change {
+pub(crate) struct EntryChange {
     pub time_ms: u64,
     pub version: Version,
     pub id: Option<String>,
-    pub effect: Effect,
+    pub effect: EntryEffect,
 }
 
 fn unreadable() -> io::Error {
     io::Error::other("a temporary file is damaged")
 }
 
-impl Change {
-    pub(crate) fn entry(&self) -> Entry<'_> {
-        Entry::of(self.id.as_deref(), &self.version)
+impl EntryChange {
+    pub(crate) fn entry(&self) -> LineFields<'_> {
+        LineFields::of(self.id.as_deref(), &self.version)
     }
 
     /// Adds a change to a sort in which equal content is adjacent, with entries without ids first.
-    fn push(sorter: &mut Sorter<'_>, id: &str, version: &str, effect: Effect) -> io::Result<()> {
+    fn push(
+        sorter: &mut RecordSorter<'_>,
+        id: &str,
+        version: &str,
+        effect: EntryEffect,
+    ) -> io::Result<()> {
         let time = VersionParts::of(version)
             .unwrap_or_default()
             .time_ms
@@ -113,10 +118,10 @@ impl Change {
             time_ms: u64::from_be_bytes(*time),
             version: Version::trusted(version),
             id: (!id.is_empty()).then(|| id.to_owned()),
-            effect: Effect {
+            effect: EntryEffect {
                 sign: sign.cast_signed(),
                 is_kept: is_kept == 1,
-                doubt: Doubt::ALL.get(usize::from(doubt)).copied(),
+                doubt: SignOfLoss::ALL.get(usize::from(doubt)).copied(),
             },
         })
     }
@@ -176,7 +181,7 @@ fn was_corrected(entries: &[(Provenance, Version)], listed: &Version, meter: &st
 
 /// Computes the effects of one id's entries, which must be in this order: the books (oldest
 /// first), then the list.
-fn effects_of(entries: &[(Provenance, Version)]) -> Vec<(Version, Effect)> {
+fn effects_of(entries: &[(Provenance, Version)]) -> Vec<(Version, EntryEffect)> {
     // A version is only ever replaced by a better one, so the last listed version is the winner.
     let mut winners = BTreeMap::new();
     let mut surplus = HashMap::<_, i64>::new();
@@ -193,7 +198,7 @@ fn effects_of(entries: &[(Provenance, Version)]) -> Vec<(Version, Effect)> {
     let kept = winners
         .iter()
         .filter_map(|(meter, version)| in_meter(version, meter));
-    let mut effects = Vec::from_iter(kept.map(|version| (version, Effect::KEPT)));
+    let mut effects = Vec::from_iter(kept.map(|version| (version, EntryEffect::KEPT)));
     for (provenance, version) in entries.iter().rev() {
         let sign = provenance.sign();
         let take = |meter: &&str| {
@@ -215,12 +220,12 @@ fn effects_of(entries: &[(Provenance, Version)]) -> Vec<(Version, Effect)> {
         let doubt = match sign {
             1 => taken
                 .any(|meter| was_corrected(entries, version, meter))
-                .then_some(Doubt::Uncorrected),
-            _ => (!taken.all(has_successor)).then_some(Doubt::Gone),
+                .then_some(SignOfLoss::Uncorrected),
+            _ => (!taken.all(has_successor)).then_some(SignOfLoss::Gone),
         };
         effects.push((
             changed,
-            Effect {
+            EntryEffect {
                 sign,
                 is_kept: false,
                 doubt,
@@ -233,8 +238,8 @@ fn effects_of(entries: &[(Provenance, Version)]) -> Vec<(Version, Effect)> {
 /// Computes the difference. Add the entries of the list in their order, and the lines of the books
 /// that have the same time oldest first.
 pub(crate) struct Diff<'a> {
-    by_id: Sorter<'a>,
-    by_content: Sorter<'a>,
+    by_id: RecordSorter<'a>,
+    by_content: RecordSorter<'a>,
     hasher: RandomState,
     sequence: u64,
 }
@@ -243,8 +248,8 @@ impl<'a> Diff<'a> {
     /// Each of the two sorts keeps up to `bytes_max` in memory, and spills into `scratch`.
     pub(crate) fn new(scratch: &'a Path, bytes_max: usize) -> Self {
         Self {
-            by_id: Sorter::new(scratch, bytes_max),
-            by_content: Sorter::new(scratch, bytes_max),
+            by_id: RecordSorter::new(scratch, bytes_max),
+            by_content: RecordSorter::new(scratch, bytes_max),
             hasher: RandomState::new(),
             sequence: 0,
         }
@@ -253,12 +258,12 @@ impl<'a> Diff<'a> {
     pub(crate) fn add(&mut self, line: &Line, provenance: Provenance) -> io::Result<()> {
         let version = line.version.as_str();
         let Some(id) = &line.id else {
-            let effect = Effect {
+            let effect = EntryEffect {
                 sign: provenance.sign(),
                 is_kept: provenance == Provenance::Listed,
                 doubt: None,
             };
-            return Change::push(&mut self.by_content, "", version, effect);
+            return EntryChange::push(&mut self.by_content, "", version, effect);
         };
         self.sequence += 1;
         let [hash, sequence] = [self.hasher.hash_one(id), self.sequence].map(u64::to_be_bytes);
@@ -273,7 +278,9 @@ impl<'a> Diff<'a> {
     }
 
     /// Returns the changes and the kept entries in time order, for [`matched_by_content`].
-    pub(crate) fn finish(mut self) -> io::Result<impl Iterator<Item = io::Result<Change>> + use<>> {
+    pub(crate) fn finish(
+        mut self,
+    ) -> io::Result<impl Iterator<Item = io::Result<EntryChange>> + use<>> {
         let mut all = self.by_id.finish()?.peekable();
         while let Some(first) = all.next().transpose()? {
             let first = IdEntry::read(&first).ok_or_else(unreadable)?;
@@ -283,15 +290,15 @@ impl<'a> Diff<'a> {
             let later = Vec::from_iter(std::iter::from_fn(|| all.next_if(has_same_id)?.ok()));
             let later: Option<Vec<_>> = later.iter().map(|sorted| IdEntry::read(sorted)).collect();
             let mut push = |version: &str, effect| {
-                Change::push(&mut self.by_content, first.id, version, effect)
+                EntryChange::push(&mut self.by_content, first.id, version, effect)
             };
             match (first.provenance, &later.ok_or_else(unreadable)?[..]) {
                 // Nearly all entries are new, or billed and unchanged.
-                (Provenance::Listed, []) => push(first.version, Effect::NEW)?,
+                (Provenance::Listed, []) => push(first.version, EntryEffect::NEW)?,
                 (Provenance::Billed, [now])
                     if (now.provenance, now.version) == (Provenance::Listed, first.version) =>
                 {
-                    push(first.version, Effect::KEPT)?;
+                    push(first.version, EntryEffect::KEPT)?;
                 }
                 (_, later) => {
                     let entries = [&first]
@@ -307,15 +314,15 @@ impl<'a> Diff<'a> {
         Ok(self
             .by_content
             .finish()?
-            .map(|sorted| Change::read(&sorted?).ok_or_else(unreadable)))
+            .map(|sorted| EntryChange::read(&sorted?).ok_or_else(unreadable)))
     }
 }
 
 /// The changes that need a line. Changes of equal content and opposite signs cancel, if at least
 /// one has no id.
 pub(crate) fn matched_by_content(
-    changes: impl Iterator<Item = io::Result<Change>>,
-) -> impl Iterator<Item = io::Result<Change>> {
+    changes: impl Iterator<Item = io::Result<EntryChange>>,
+) -> impl Iterator<Item = io::Result<EntryChange>> {
     let signed =
         changes.filter(|change| !change.as_ref().is_ok_and(|change| change.effect.sign == 0));
     MatchedByContent {
@@ -327,14 +334,14 @@ pub(crate) fn matched_by_content(
 struct MatchedByContent<I: Iterator> {
     changes: Peekable<I>,
     /// A change without an id, and the net sign of the changes with the same content.
-    unnamed: Option<(Change, i64)>,
+    unnamed: Option<(EntryChange, i64)>,
 }
 
-impl<I: Iterator<Item = io::Result<Change>>> Iterator for MatchedByContent<I> {
-    type Item = io::Result<Change>;
+impl<I: Iterator<Item = io::Result<EntryChange>>> Iterator for MatchedByContent<I> {
+    type Item = io::Result<EntryChange>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let sign = |change: &Change| i64::from(change.effect.sign);
+        let sign = |change: &EntryChange| i64::from(change.effect.sign);
         loop {
             let Some((unnamed, surplus)) = &mut self.unnamed else {
                 match self.changes.next()? {
@@ -345,7 +352,7 @@ impl<I: Iterator<Item = io::Result<Change>>> Iterator for MatchedByContent<I> {
                 }
                 continue;
             };
-            let is_alike = |next: &io::Result<Change>| {
+            let is_alike = |next: &io::Result<EntryChange>| {
                 next.as_ref()
                     .is_ok_and(|next| next.version == unnamed.version)
             };
@@ -357,7 +364,7 @@ impl<I: Iterator<Item = io::Result<Change>>> Iterator for MatchedByContent<I> {
                 None if *surplus == 0 => self.unnamed = None,
                 None => {
                     unnamed.effect.sign = surplus.signum() as i8;
-                    unnamed.effect.doubt = (*surplus < 0).then_some(Doubt::Gone);
+                    unnamed.effect.doubt = (*surplus < 0).then_some(SignOfLoss::Gone);
                     *surplus -= surplus.signum();
                     return Some(Ok(unnamed.clone()));
                 }
@@ -400,7 +407,7 @@ mod tests {
         run(200)
     }
 
-    fn shown(change: &Change) -> String {
+    fn shown(change: &EntryChange) -> String {
         let version = &change.version;
         let parts = version.parts();
         let id = change.id.as_deref().unwrap_or("-");

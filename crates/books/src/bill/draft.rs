@@ -9,12 +9,12 @@ use std::path::Path;
 use headcount_model::ItemHash;
 
 use super::accounts::Booked;
-use super::diff::Doubt;
+use super::diff::SignOfLoss;
 use super::stretch::{Divider, Stretch};
 use super::tally::Tally;
 use crate::format::entries::{BLOCK_BYTES, Header};
-use crate::format::index::Record;
-use crate::format::line::Entry;
+use crate::format::index::StretchRecord;
+use crate::format::line::LineFields;
 use crate::spool::Spool;
 
 pub(crate) struct Draft {
@@ -22,7 +22,7 @@ pub(crate) struct Draft {
     /// The totals as NDJSON.
     pub totals: Spool,
     /// The index records. Their byte ranges are relative to `blocks` and `totals`.
-    pub records: Vec<Record>,
+    pub records: Vec<StretchRecord>,
     /// The results of [`Tally::uncounted`] for all periods.
     pub uncounted: Vec<(String, i64)>,
     /// The result of [`Tally::reported`] for the new period.
@@ -43,7 +43,7 @@ impl Draft {
     /// Begins a period of the tenant. `blank` names the tenant, the closing and the period.
     pub(crate) fn period<'a>(
         &'a mut self,
-        blank: Record,
+        blank: StretchRecord,
         times_ms: &Range<u64>,
         booked: &'a Booked,
     ) -> PeriodDraft<'a> {
@@ -64,11 +64,11 @@ pub(crate) struct PeriodDraft<'a> {
     draft: &'a mut Draft,
     booked: &'a Booked,
     divider: Divider,
-    blank: Record,
+    blank: StretchRecord,
     /// The records of the blocks that have ended.
-    records: Vec<Record>,
+    records: Vec<StretchRecord>,
     /// The record and the lines of the open block.
-    record: Record,
+    record: StretchRecord,
     lines: Vec<u8>,
 }
 
@@ -76,9 +76,9 @@ impl PeriodDraft<'_> {
     /// Adds a line. `loss` is the data loss, if any, that the line accepts.
     pub(crate) fn add(
         &mut self,
-        line: &Entry<'_>,
+        line: &LineFields<'_>,
         tally: &Tally<'_>,
-        loss: Option<Doubt>,
+        loss: Option<SignOfLoss>,
     ) -> io::Result<()> {
         let stretch = Some(self.divider.assign(line.time_ms));
         if self.lines.len() >= BLOCK_BYTES || stretch != self.record.stretch {
@@ -93,7 +93,7 @@ impl PeriodDraft<'_> {
         let hash = || line.id.as_deref().map(ItemHash::of_id);
         if line.voided {
             self.record.voided.extend(hash());
-        } else if loss == Some(Doubt::Unvoided) {
+        } else if loss == Some(SignOfLoss::Unvoided) {
             self.record.unvoided.extend(hash());
         }
         Ok(())
@@ -119,14 +119,14 @@ impl PeriodDraft<'_> {
     }
 
     /// The last record of the stretch that begins at `start`. Adds one if the stretch has no block.
-    fn record_of(&mut self, start: u64) -> &mut Record {
+    fn record_of(&mut self, start: u64) -> &mut StretchRecord {
         let stretch = Some(start);
         let found = self
             .records
             .iter()
             .rposition(|record| record.stretch == stretch);
         let at = found.unwrap_or_else(|| {
-            self.records.push(Record {
+            self.records.push(StretchRecord {
                 stretch,
                 ..self.blank.clone()
             });

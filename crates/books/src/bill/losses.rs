@@ -9,16 +9,16 @@ use std::collections::HashSet;
 use headcount_client::{MeterValue, ReadingLookup};
 use headcount_model::{Decimal, ItemHash, Precedence, Version};
 
-use super::diff::{Change, Doubt, rank};
+use super::diff::{EntryChange, SignOfLoss, rank};
 use crate::format::line::{Line, time_ms};
 
 /// The id to look up if a billed reading is no longer listed. The reading may have been voided, or
 /// moved to a period that was not listed.
-pub(crate) fn id_to_look_up(change: &Change) -> Option<&str> {
+pub(crate) fn id_to_look_up(change: &EntryChange) -> Option<&str> {
     change
         .id
         .as_deref()
-        .filter(|_| change.effect.doubt == Some(Doubt::Gone))
+        .filter(|_| change.effect.doubt == Some(SignOfLoss::Gone))
 }
 
 /// Whether a billed version that the list lacked counts again in any meter. The version was then
@@ -67,11 +67,11 @@ pub(crate) fn was_voided(id: Option<&str>, voided: &HashSet<ItemHash>) -> bool {
 /// Converts a change to a line, and returns the loss that it reveals, if any. `found` is the result
 /// of looking up [`id_to_look_up`].
 pub(crate) fn judge(
-    change: Change,
+    change: EntryChange,
     found: Option<&ReadingLookup>,
     voided: &HashSet<ItemHash>,
-) -> (Line, Option<Doubt>) {
-    let Change {
+) -> (Line, Option<SignOfLoss>) {
+    let EntryChange {
         version,
         id,
         effect,
@@ -79,7 +79,7 @@ pub(crate) fn judge(
     } = change;
     let loss = match found {
         Some(found) if found.voided || has_successor(&version, found) => None,
-        None if effect.sign > 0 && was_voided(id.as_deref(), voided) => Some(Doubt::Unvoided),
+        None if effect.sign > 0 && was_voided(id.as_deref(), voided) => Some(SignOfLoss::Unvoided),
         _ => effect.doubt,
     };
     let line = Line {
@@ -87,19 +87,19 @@ pub(crate) fn judge(
         version,
         sign: effect.sign,
         voided: found.is_some_and(|found| found.voided),
-        missing: loss == Some(Doubt::Gone),
+        missing: loss == Some(SignOfLoss::Gone),
     };
     (line, loss)
 }
 
 /// Describes how to repair a loss. The message includes the whole reading, because a reading that
 /// is reposted without its dimensions would win permanently.
-pub(crate) fn remedy(tenant: &str, line: &Line, loss: Doubt) -> String {
+pub(crate) fn remedy(tenant: &str, line: &Line, loss: SignOfLoss) -> String {
     let what = match loss {
-        Doubt::Unvoided => "void again",
-        Doubt::Uncorrected => "correct again",
-        Doubt::Gone if line.id.is_some() => "post again",
-        Doubt::Gone => "without an id, so lost, corrected or voided",
+        SignOfLoss::Unvoided => "void again",
+        SignOfLoss::Uncorrected => "correct again",
+        SignOfLoss::Gone if line.id.is_some() => "post again",
+        SignOfLoss::Gone => "without an id, so lost, corrected or voided",
     };
     let as_posted = Line {
         sign: 0,

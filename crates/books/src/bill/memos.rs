@@ -9,17 +9,17 @@ use std::collections::HashSet;
 use headcount_model::{CARRY_DIMENSION, CarryTag, Decimal, RESERVED_DIMENSION, is_cancellation};
 use jiff::Timestamp;
 
-use crate::format::line::Entry;
+use crate::format::line::LineFields;
 
-fn is_estimate(entry: &Entry<'_>) -> bool {
+fn is_estimate(entry: &LineFields<'_>) -> bool {
     entry.revision == 0 && entry.dimension(RESERVED_DIMENSION) == "true"
 }
 
-fn is_carry(entry: &Entry<'_>) -> bool {
+fn is_carry(entry: &LineFields<'_>) -> bool {
     CarryTag::<Timestamp>::parse(entry.dimension(CARRY_DIMENSION)).is_some()
 }
 
-pub(crate) fn is_usage(entry: &Entry<'_>) -> bool {
+pub(crate) fn is_usage(entry: &LineFields<'_>) -> bool {
     !is_estimate(entry) && !is_carry(entry)
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn may_be_no_usage(json: &str) -> bool {
 }
 
 /// A cancellation omits its dimensions on purpose, so that it bills no active user.
-pub(crate) fn is_cancelled(entry: &Entry<'_>) -> bool {
+pub(crate) fn is_cancelled(entry: &LineFields<'_>) -> bool {
     entry.revision > 0
         && entry.dimensions.is_empty()
         && entry
@@ -39,7 +39,7 @@ pub(crate) fn is_cancelled(entry: &Entry<'_>) -> bool {
 }
 
 /// Whether the entry reports a level, which a cancellation by its usual revisions does not.
-pub(crate) fn is_report(entry: &Entry<'_>) -> bool {
+pub(crate) fn is_report(entry: &LineFields<'_>) -> bool {
     let amounts = entry.values.iter().map(|(_, value)| *value);
     !(entry.dimensions.is_empty() && is_cancellation(entry.revision, "", amounts))
 }
@@ -63,7 +63,7 @@ struct Content {
 }
 
 impl Content {
-    fn of(entry: &Entry<'_>, meter: &str, value: Decimal) -> Self {
+    fn of(entry: &LineFields<'_>, meter: &str, value: Decimal) -> Self {
         let owned = |(name, text): (&str, &str)| (name.to_owned(), text.to_owned());
         Self {
             meter: meter.to_owned(),
@@ -77,7 +77,7 @@ impl Content {
 
 impl Billable {
     /// Adds a line of a closing that has no memo entries.
-    pub(crate) fn add_old_line(&mut self, line: &Entry<'_>) {
+    pub(crate) fn add_old_line(&mut self, line: &LineFields<'_>) {
         if !is_usage(line) {
             let values = line.values.iter();
             let keys = values.map(|(meter, value)| Content::of(line, meter, *value));
@@ -85,14 +85,14 @@ impl Billable {
         }
     }
 
-    pub(crate) fn has_value(&self, entry: &Entry<'_>, meter: &str, value: Decimal) -> bool {
+    pub(crate) fn has_value(&self, entry: &LineFields<'_>, meter: &str, value: Decimal) -> bool {
         is_usage(entry)
             || self
                 .already_billed
                 .contains(&Content::of(entry, meter, value))
     }
 
-    pub(crate) fn is_memo(&self, entry: &Entry<'_>) -> bool {
+    pub(crate) fn is_memo(&self, entry: &LineFields<'_>) -> bool {
         let mut values = entry.values.iter();
         !values.any(|(meter, value)| self.has_value(entry, meter, *value))
     }

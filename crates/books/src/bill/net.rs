@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use headcount_model::Version;
-use headcount_runtime::sort::{SORT_BYTES_MAX, Sorter};
+use headcount_runtime::sort::{RecordSorter, SORT_BYTES_MAX};
 
 use crate::format::line::Line;
 
@@ -63,11 +63,11 @@ impl Side {
 
 /// Cancels refunds against billed lines, by sorting each meter's version with its [`Side`]. Refunds
 /// can cover some meters of an entry, and so the meters are matched separately.
-pub(crate) struct Net<'a>(Sorter<'a>);
+pub(crate) struct Net<'a>(RecordSorter<'a>);
 
 impl<'a> Net<'a> {
     pub(crate) fn new(scratch: &'a Path) -> Self {
-        Self(Sorter::new(scratch, SORT_BYTES_MAX))
+        Self(RecordSorter::new(scratch, SORT_BYTES_MAX))
     }
 
     pub(crate) fn add(&mut self, line: &Line) -> io::Result<()> {

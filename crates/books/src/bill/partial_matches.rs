@@ -10,7 +10,7 @@ use std::io;
 
 use headcount_model::Version;
 
-use super::diff::Change;
+use super::diff::EntryChange;
 
 /// The most changes of one millisecond that are matched together, which bounds the memory. A match
 /// that is missed is reported as a loss.
@@ -42,7 +42,7 @@ impl<'a> Alike<'a> {
     }
 }
 
-fn without_matches(changes: Vec<Change>) -> Vec<Change> {
+fn without_matches(changes: Vec<EntryChange>) -> Vec<EntryChange> {
     let has_refund = changes.iter().any(|change| change.effect.sign < 0);
     if !has_refund || changes.iter().all(|change| change.id.is_some()) {
         return changes;
@@ -63,8 +63,8 @@ fn without_matches(changes: Vec<Change>) -> Vec<Change> {
     for (at, meter) in by_content.into_values().flat_map(Alike::cancelled) {
         cancelled[at].push(meter);
     }
-    let rest = |(change, cancelled): (&Change, Vec<&str>)| {
-        Some(Change {
+    let rest = |(change, cancelled): (&EntryChange, Vec<&str>)| {
+        Some(EntryChange {
             version: (change.version).only_in(|meter| !cancelled.contains(&meter))?,
             ..change.clone()
         })
@@ -74,8 +74,8 @@ fn without_matches(changes: Vec<Change>) -> Vec<Change> {
 
 /// Removes the values that cancel from `changes`, which must be in the order of time.
 pub(crate) fn matched_by_meter(
-    changes: impl Iterator<Item = io::Result<Change>>,
-) -> impl Iterator<Item = io::Result<Change>> {
+    changes: impl Iterator<Item = io::Result<EntryChange>>,
+) -> impl Iterator<Item = io::Result<EntryChange>> {
     let mut changes = changes.peekable();
     let mut ready = Vec::new().into_iter();
     std::iter::from_fn(move || {
@@ -88,8 +88,9 @@ pub(crate) fn matched_by_meter(
                 failed => return Some(failed),
             };
             let time_ms = first.time_ms;
-            let is_simultaneous =
-                |next: &io::Result<Change>| next.as_ref().is_ok_and(|next| next.time_ms == time_ms);
+            let is_simultaneous = |next: &io::Result<EntryChange>| {
+                next.as_ref().is_ok_and(|next| next.time_ms == time_ms)
+            };
             let others = std::iter::from_fn(|| changes.next_if(is_simultaneous)?.ok());
             let all = [first].into_iter().chain(others).take(CHANGES_MAX);
             ready = without_matches(all.collect()).into_iter();

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::format::index::{Digests, Record};
+use crate::format::index::{Digests, StretchRecord};
 
 /// After this many entries, the next entry in a later hour ends the stretch, at the start of that
 /// entry's hour. Smaller stretches would cost more in requests than they save in entries.
@@ -40,7 +40,7 @@ pub(crate) struct Stretch {
 impl Stretch {
     /// The stretches of a period with these `records`, in the order of time. One record of the
     /// whole period, as older releases write them, makes the period one stretch.
-    pub(crate) fn all(period_ms: &Range<u64>, records: &[Record]) -> Vec<Self> {
+    pub(crate) fn all(period_ms: &Range<u64>, records: &[StretchRecord]) -> Vec<Self> {
         let is_within = |start| period_ms.contains(&start);
         let is_divided = records
             .iter()
@@ -105,7 +105,7 @@ pub(crate) struct Divider {
 }
 
 impl Divider {
-    pub(crate) fn new(period_ms: &Range<u64>, records: &[Record]) -> Self {
+    pub(crate) fn new(period_ms: &Range<u64>, records: &[StretchRecord]) -> Self {
         let stretches = Stretch::all(period_ms, records);
         Self {
             starts: stretches
@@ -153,17 +153,17 @@ mod tests {
     /// Neither end is a full hour.
     const PERIOD: Range<u64> = HOUR_MS / 2..100 * HOUR_MS + 1;
 
-    fn record(closing: usize, hour: Option<u64>) -> Record {
-        Record {
+    fn record(closing: usize, hour: Option<u64>) -> StretchRecord {
+        StretchRecord {
             closing,
             stretch: hour.map(|hour| PERIOD.start.max(hour * HOUR_MS)),
             block: 0..1,
-            ..Record::default()
+            ..StretchRecord::default()
         }
     }
 
     /// The hours in which stretches begin, after `count` entries in each of `hours`.
-    fn divided(records: &[Record], hours: &[u64], count: usize) -> Vec<u64> {
+    fn divided(records: &[StretchRecord], hours: &[u64], count: usize) -> Vec<u64> {
         let mut divider = Divider::new(&PERIOD, records);
         for hour in hours.iter().flat_map(|hour| vec![hour; count]) {
             divider.assign((hour + 1) * HOUR_MS - 1);
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn an_adjustment_by_an_older_release_joins_the_stretches() {
-        let shape = |records: &[Record]| {
+        let shape = |records: &[StretchRecord]| {
             let all = Stretch::all(&PERIOD, records).into_iter();
             Vec::from_iter(all.map(|stretch| (stretch.times_ms, stretch.blocks.len())))
         };

@@ -10,14 +10,14 @@ use std::ops::Range;
 use headcount_model::{Decimal, Digest, EntryHasher, ItemHash};
 
 use super::accounts::Booked;
-use super::diff::Effect;
+use super::diff::EntryEffect;
 use super::memos::{self, Billable};
 use super::stretch::hour_of;
-use crate::format::charge::Measure;
-use crate::format::index::{Digests, Record};
-use crate::format::line::Entry;
+use crate::format::charge::ChargeMeasure;
+use crate::format::index::{Digests, StretchRecord};
+use crate::format::line::LineFields;
 use crate::format::manifest::Period;
-use crate::format::totals::{Group, Total};
+use crate::format::totals::{BilledTotal, GroupDimensions};
 
 /// Ends each dimension in the key of a group. No dimension has this character.
 const END: char = '\0';
@@ -63,7 +63,7 @@ pub(crate) struct Tally<'a> {
 }
 
 impl Amounts {
-    fn add(&mut self, value: Decimal, Effect { sign, is_kept, .. }: Effect) {
+    fn add(&mut self, value: Decimal, EntryEffect { sign, is_kept, .. }: EntryEffect) {
         self.count += i64::from(sign);
         if sign != 0 {
             self.value = self.value + if sign < 0 { -value } else { value };
@@ -79,10 +79,10 @@ impl<'a> Tally<'a> {
         let mut meters = BTreeMap::<_, Meter<'_>>::new();
         for charge in period.charges() {
             let state = match charge.measure {
-                Measure::Sum => State::Sum(BTreeMap::new()),
-                Measure::Max => State::Max(None),
-                Measure::Latest => State::Latest(None),
-                Measure::Distinct(dimension) => State::Distinct {
+                ChargeMeasure::Sum => State::Sum(BTreeMap::new()),
+                ChargeMeasure::Max => State::Max(None),
+                ChargeMeasure::Latest => State::Latest(None),
+                ChargeMeasure::Distinct(dimension) => State::Distinct {
                     dimension,
                     seen: HashSet::new(),
                     uncounted: 0,
@@ -104,12 +104,12 @@ impl<'a> Tally<'a> {
     }
 
     /// Whether the entry adds to the digests, but to no measure.
-    pub(crate) fn is_memo(&self, entry: &Entry<'_>) -> bool {
+    pub(crate) fn is_memo(&self, entry: &LineFields<'_>) -> bool {
         self.billable.is_memo(entry)
     }
 
     /// Adds an entry of a stretch that was listed.
-    pub(crate) fn add(&mut self, entry: &Entry<'_>, effect: Effect) {
+    pub(crate) fn add(&mut self, entry: &LineFields<'_>, effect: EntryEffect) {
         if effect.is_kept {
             let id = entry.id.as_deref().unwrap_or_default();
             self.hasher
@@ -125,11 +125,11 @@ impl<'a> Tally<'a> {
     }
 
     /// Adds an entry that the books bill in a stretch that has not changed.
-    pub(crate) fn add_unchanged(&mut self, entry: &Entry<'_>) {
-        self.measure(entry, Effect::KEPT);
+    pub(crate) fn add_unchanged(&mut self, entry: &LineFields<'_>) {
+        self.measure(entry, EntryEffect::KEPT);
     }
 
-    fn measure(&mut self, entry: &Entry<'_>, effect: Effect) {
+    fn measure(&mut self, entry: &LineFields<'_>, effect: EntryEffect) {
         self.group.clear();
         for name in &self.period.by {
             self.group += entry.dimension(name);
@@ -173,7 +173,7 @@ impl<'a> Tally<'a> {
     /// which add up to what their entries bill. `each_row` must pass each such row to its argument.
     pub(crate) fn total_sums_from_rows<E>(
         &mut self,
-        each_row: impl FnOnce(&mut dyn FnMut(&Total)) -> Result<(), E>,
+        each_row: impl FnOnce(&mut dyn FnMut(&BilledTotal)) -> Result<(), E>,
     ) -> Result<(), E> {
         // The rows include the entries that the listed stretches keep.
         let meters = self.meters.values_mut();
@@ -229,8 +229,8 @@ impl<'a> Tally<'a> {
     pub(crate) fn finish(
         self,
         booked: &Booked,
-        record: &mut Record,
-    ) -> impl Iterator<Item = Total> + use<'a> {
+        record: &mut StretchRecord,
+    ) -> impl Iterator<Item = BilledTotal> + use<'a> {
         let mut rows = BTreeMap::new();
         for meter in self.meters.into_values() {
             for (charge, state) in meter.charges {
@@ -262,7 +262,7 @@ impl<'a> Tally<'a> {
             .into_iter()
             .flat_map(|(charge, groups)| std::iter::repeat(charge).zip(groups));
         rows.filter(|(_, (_, row))| (row.value, row.count) != (Decimal::ZERO, 0))
-            .map(move |(charge, (key, row))| Total {
+            .map(move |(charge, (key, row))| BilledTotal {
                 tenant: tenant.clone(),
                 meter: charge.to_owned(),
                 dimensions: group_of(&period.by, &key),
@@ -289,14 +289,14 @@ fn known_group<'g>(
     }
 }
 
-fn group_of(names: &[String], key: &str) -> Group {
+fn group_of(names: &[String], key: &str) -> GroupDimensions {
     let texts = key
         .split_terminator(END)
         .map(|text| (!text.is_empty()).then(|| text.to_owned()));
     names.iter().cloned().zip(texts).collect()
 }
 
-fn key_of(names: &[String], group: &Group) -> String {
+fn key_of(names: &[String], group: &GroupDimensions) -> String {
     let text = |name| {
         group
             .get(name)

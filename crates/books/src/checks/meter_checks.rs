@@ -11,9 +11,9 @@ use headcount_model::{CARRY_DIMENSION, is_mark, shell_flag};
 
 use super::unbilled::users;
 use crate::error::Error;
-use crate::format::charge::Measure;
-use crate::format::manifest::{Manifest, Tenants};
-use crate::names::Names;
+use crate::format::charge::ChargeMeasure;
+use crate::format::manifest::{ClosingManifest, FolderTenants};
+use crate::names::ClosingNames;
 use crate::reads::{self, END_OF_TIME};
 use crate::schedule::periods::Periods;
 
@@ -34,7 +34,7 @@ async fn anyone_has(
     (meter, dimension): (&str, Option<&str>),
     span: [&str; 2],
 ) -> Result<bool, Error> {
-    let all = Tenants::Prefix(String::new());
+    let all = FolderTenants::Prefix(String::new());
     match reads::has(service, &all, meter, dimension, span).await {
         Err(Error::Service(ClientError::Refused { status: 403, .. })) => Ok(false),
         read => read,
@@ -44,12 +44,15 @@ async fn anyone_has(
 /// Looks for mistyped names among the newly billed meters. Returns the warnings.
 pub(crate) async fn check_meters(
     service: &ServiceClient,
-    new: &Manifest,
+    new: &ClosingManifest,
     periods: &Periods,
-    names: &Names,
+    names: &ClosingNames,
 ) -> Result<Vec<String>, Error> {
     let is_first = periods.newest() == 0;
-    if is_first && matches!(new.tenants, Tenants::Prefix(_)) && names.meters().next().is_none() {
+    if is_first
+        && matches!(new.tenants, FolderTenants::Prefix(_))
+        && names.meters().next().is_none()
+    {
         return Err(Error::Flags(format!(
             "no tenant has any meter, so nothing was closed; check --url and the folder's tenants \
              ({}), or close the period once a reading has arrived",
@@ -89,7 +92,7 @@ pub(crate) async fn check_meters(
 /// reading of them has the `dimension`.
 async fn is_lacking(
     service: &ServiceClient,
-    new: &Manifest,
+    new: &ClosingManifest,
     meters: &[&str],
     dimension: &str,
 ) -> Result<bool, Error> {
@@ -118,16 +121,18 @@ async fn is_lacking(
 /// sender may rename a dimension at any time, so every closing checks all of them.
 pub(crate) async fn check_dimensions(
     service: &ServiceClient,
-    new: &Manifest,
-    names: &Names,
+    new: &ClosingManifest,
+    names: &ClosingNames,
 ) -> Result<(), Error> {
     let mut sums = Vec::new();
     let mut wanted = Vec::new();
     for charge in new.period.charges() {
         match charge.measure {
-            Measure::Sum => sums.push(charge.meter),
-            Measure::Distinct(name) => wanted.push((name, vec![charge.meter], Some(charge.text))),
-            Measure::Max | Measure::Latest => {}
+            ChargeMeasure::Sum => sums.push(charge.meter),
+            ChargeMeasure::Distinct(name) => {
+                wanted.push((name, vec![charge.meter], Some(charge.text)))
+            }
+            ChargeMeasure::Max | ChargeMeasure::Latest => {}
         }
     }
     let known = |meter| {

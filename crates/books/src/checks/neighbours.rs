@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::error::Error;
 use crate::folder;
-use crate::format::manifest::{Manifest, Period, Tenants, instant};
+use crate::format::manifest::{ClosingManifest, FolderTenants, Period, instant};
 
 /// How many levels of subfolders are searched, which also ends a loop of symbolic links.
 const DEPTH_MAX: usize = 4;
@@ -73,15 +73,15 @@ fn conflict<'p>(own: &'p [Period], other: &'p [Period]) -> Option<(&'p str, [&'p
 /// copy or a trial. A copy of any folder shares its closed periods, so siblings get no warning.
 pub(crate) fn check(
     folder: &Path,
-    manifest: &Manifest,
+    manifest: &ClosingManifest,
     open: &[Period],
 ) -> Result<Vec<String>, Error> {
     let (closed, new) = open.split_at(open.len() - 1);
     let mut warnings = Vec::new();
     let with_siblings =
-        manifest.previous.is_none() || matches!(manifest.tenants, Tenants::Prefix(_));
+        manifest.previous.is_none() || matches!(manifest.tenants, FolderTenants::Prefix(_));
     let tenants = &manifest.tenants;
-    let all = Tenants::Prefix(String::new());
+    let all = FolderTenants::Prefix(String::new());
     for (neighbour, is_sibling) in neighbours(folder, with_siblings) {
         let closings = folder::read(&neighbour).unwrap_or_default();
         let Some(last) = closings.last().map(|last| &last.manifest) else {

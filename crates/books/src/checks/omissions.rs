@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use headcount_model::Decimal;
 
 use crate::bill::draft::Draft;
-use crate::format::charge::Measure;
-use crate::format::index::Record;
+use crate::format::charge::ChargeMeasure;
+use crate::format::index::StretchRecord;
 use crate::schedule::periods::Periods;
 
 /// The maximum number of tenants that a warning names.
@@ -54,7 +54,7 @@ impl Omissions {
         let newest = periods.newest();
         let latest = periods[newest]
             .charges()
-            .filter(|charge| charge.measure == Measure::Latest);
+            .filter(|charge| charge.measure == ChargeMeasure::Latest);
         Self {
             newest,
             unreported: latest
@@ -65,7 +65,7 @@ impl Omissions {
     }
 
     /// Adds a record of an earlier closing. Those must all precede the drafts.
-    pub(crate) fn add_record(&mut self, record: &Record) {
+    pub(crate) fn add_record(&mut self, record: &StretchRecord) {
         for (text, tenants) in &mut self.unreported {
             if record.period + 1 == self.newest
                 && let Some(value) = record.measures.get(text)

@@ -11,10 +11,10 @@ use headcount_model::{Aggregate, Decimal};
 
 use crate::bill::memos::{is_cancelled, is_usage};
 use crate::error::Error;
-use crate::format::line::Entry;
-use crate::format::manifest::{Manifest, Tenants};
-use crate::names::{NameList, Names};
-use crate::reads::{self, PARALLEL_MAX, Question};
+use crate::format::line::LineFields;
+use crate::format::manifest::{ClosingManifest, FolderTenants};
+use crate::names::{ClosingNames, NameList};
+use crate::reads::{self, MeasureQuestion, PARALLEL_MAX};
 use crate::schedule::periods::Periods;
 
 /// The maximum number of unbilled meters to check. Each costs a read of all tenants' totals.
@@ -27,7 +27,7 @@ const NAMED_TENANTS_MAX: usize = 3;
 
 /// The meters that are billed or ignored. A new meter is free in the periods before its first, and
 /// a stopped one is ignored, so no open period bills any other meter.
-fn accounted(new: &Manifest) -> BTreeSet<&str> {
+fn accounted(new: &ClosingManifest) -> BTreeSet<&str> {
     let mut meters = new.period.meter_names();
     meters.extend(new.ignored_meters.iter().map(String::as_str));
     meters
@@ -41,8 +41,8 @@ fn unbilled<'l>(list: &'l NameList, accounted: &BTreeSet<&str>) -> Vec<&'l str> 
 /// Finds out which tenants have which meters, if not all meters can be listed and checked.
 pub(crate) async fn divide_if_crowded(
     service: &ServiceClient,
-    new: &Manifest,
-    names: &mut Names,
+    new: &ClosingManifest,
+    names: &mut ClosingNames,
 ) -> Result<(), Error> {
     let accounted = accounted(new);
     let count = |list: &NameList| {
@@ -96,7 +96,7 @@ async fn has_usage(
 ) -> Result<bool, Error> {
     let meters = BTreeSet::from_iter(meter);
     let mut cursor = None;
-    let is_exempt = |entry: Entry<'_>| {
+    let is_exempt = |entry: LineFields<'_>| {
         let is_accounted = (entry.values.iter()).all(|(meter, _)| accounted.contains(&**meter));
         is_accounted || !is_usage(&entry) || is_cancelled(&entry)
     };
@@ -104,7 +104,7 @@ async fn has_usage(
         let page = reads::page(service, tenant, &meters, span, cursor.as_deref()).await?;
         let is_found = page
             .json()
-            .any(|json| !Entry::decode(json).is_ok_and(is_exempt));
+            .any(|json| !LineFields::decode(json).is_ok_and(is_exempt));
         if is_found || page.next_cursor.is_none() {
             return Ok(is_found);
         }
@@ -115,12 +115,12 @@ async fn has_usage(
 /// The first `most` tenants that have usage of the meter in `span`.
 pub(super) async fn users(
     service: &ServiceClient,
-    tenants: &Tenants,
+    tenants: &FolderTenants,
     meter: &str,
     span: [&str; 2],
     most: usize,
 ) -> Result<Vec<String>, Error> {
-    let question = Question {
+    let question = MeasureQuestion {
         meter,
         measure: Aggregate::Count,
         span,
@@ -142,7 +142,7 @@ pub(super) async fn users(
 /// Describes the meter's usage in `span`, if there is any.
 async fn describe_usage(
     service: &ServiceClient,
-    tenants: &Tenants,
+    tenants: &FolderTenants,
     meter: &str,
     span @ [from, to]: [&str; 2],
 ) -> Result<Option<String>, Error> {
@@ -158,9 +158,9 @@ async fn describe_usage(
 /// Fails if the closing would omit usage, or if that cannot be ruled out.
 pub(crate) async fn check(
     service: &ServiceClient,
-    new: &Manifest,
+    new: &ClosingManifest,
     periods: &Periods,
-    names: &Names,
+    names: &ClosingNames,
 ) -> Result<(), Error> {
     if new.ignores_other_meters {
         return Ok(());
@@ -183,8 +183,8 @@ pub(crate) async fn check(
     let mut incomplete = Vec::new();
     for list in selection.incomplete {
         let may_omit = match &list.tenants {
-            Tenants::Tenant(name) => has_usage(service, name, None, &accounted, open).await?,
-            Tenants::Prefix(_) => true,
+            FolderTenants::Tenant(name) => has_usage(service, name, None, &accounted, open).await?,
+            FolderTenants::Prefix(_) => true,
         };
         incomplete.extend(may_omit.then_some(list));
     }
@@ -202,7 +202,11 @@ mod tests {
     use super::*;
 
     fn list(tenant: &str, meters: usize, is_truncated: bool) -> NameList {
-        let mut list = NameList::new(Tenants::Tenant(tenant.into()), Vec::new(), is_truncated);
+        let mut list = NameList::new(
+            FolderTenants::Tenant(tenant.into()),
+            Vec::new(),
+            is_truncated,
+        );
         let meters = (0..meters).map(|number| (format!("{tenant}{number}"), BTreeSet::new()));
         list.meters.extend(meters);
         list

@@ -27,7 +27,7 @@ pub(super) struct Findings {
 
 /// The source of the digests that a draft is compared with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum DigestSource {
     /// The service, before this attempt listed anything.
     ServiceBeforeList,
     /// The service, after this attempt's lists and lookups.
@@ -36,7 +36,7 @@ pub(super) enum Source {
 
 /// What becomes of a draft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum DraftVerdict {
     /// Bill the draft.
     Confirmed,
     /// Bill the draft, and report the tenant as busy.
@@ -50,7 +50,7 @@ pub(super) enum Verdict {
 }
 
 /// Judges a draft. `drafted` has the digests of the books plus the draft, over all open periods.
-/// Returns `None` if only digests from [`Source::ServiceAfterList`] can decide.
+/// Returns `None` if only digests from [`DigestSource::ServiceAfterList`] can decide.
 ///
 /// A list is no snapshot. For example, a reading that is corrected between two pages may be listed
 /// twice, or not at all. Billing is safe nevertheless, for these reasons:
@@ -72,23 +72,25 @@ pub(super) fn judge_draft(
     findings: &Findings,
     drafted: &Digests,
     expected: &Digests,
-    source: Source,
+    source: DigestSource,
     is_last_attempt: bool,
-) -> Option<Verdict> {
+) -> Option<DraftVerdict> {
     if findings.is_outdated && !is_last_attempt {
-        return Some(Verdict::Outdated);
+        return Some(DraftVerdict::Outdated);
     }
     if !findings.losses.remedies.is_empty() {
-        return Some(Verdict::Lost);
+        return Some(DraftVerdict::Lost);
     }
     let digests_agree = drafted == expected;
-    if source == Source::ServiceBeforeList && (!digests_agree || findings.has_unlisted_versions) {
+    if source == DigestSource::ServiceBeforeList
+        && (!digests_agree || findings.has_unlisted_versions)
+    {
         return None;
     }
     Some(match (digests_agree, is_last_attempt) {
-        (true, _) => Verdict::Confirmed,
-        (false, true) => Verdict::Busy,
-        (false, false) => Verdict::Differs,
+        (true, _) => DraftVerdict::Confirmed,
+        (false, true) => DraftVerdict::Busy,
+        (false, false) => DraftVerdict::Differs,
     })
 }
 
@@ -96,8 +98,8 @@ pub(super) fn judge_draft(
 mod tests {
     use headcount_model::{Decimal, Digest};
 
-    use super::Source::{ServiceAfterList, ServiceBeforeList};
-    use super::Verdict::{Busy, Confirmed, Differs, Lost, Outdated};
+    use super::DigestSource::{ServiceAfterList, ServiceBeforeList};
+    use super::DraftVerdict::{Busy, Confirmed, Differs, Lost, Outdated};
     use super::*;
 
     /// A first attempt that has found nothing, and whose digests agree.
@@ -122,7 +124,7 @@ mod tests {
             }
         }
 
-        fn verdict(&self, source: Source) -> Option<Verdict> {
+        fn verdict(&self, source: DigestSource) -> Option<DraftVerdict> {
             let findings = &self.findings;
             let is_last = self.is_last_attempt;
             judge_draft(findings, &digests(1), &self.expected, source, is_last)

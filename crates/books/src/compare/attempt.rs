@@ -11,17 +11,17 @@ use std::sync::atomic::Ordering;
 use headcount_client::{ClientError, ReadingsPage};
 
 use super::acceptance::Findings;
-use super::run::{Halt, Outcome, Tenant};
+use super::run::{ComparisonOutcome, Halt, Tenant};
 use crate::bill::accounts::Booked;
-use crate::bill::diff::{Change, Doubt, matched_by_content};
+use crate::bill::diff::{EntryChange, SignOfLoss, matched_by_content};
 use crate::bill::draft::{Draft, PeriodDraft};
 use crate::bill::losses::{id_to_look_up, is_back, judge, remedy};
 use crate::bill::partial_matches::matched_by_meter;
 use crate::bill::stretch::Stretch;
 use crate::bill::tally::Tally;
 use crate::error::{At, Error, LOSSES_MAX};
-use crate::format::index::Record;
-use crate::format::line::Entry;
+use crate::format::index::StretchRecord;
+use crate::format::line::LineFields;
 use crate::reads;
 
 /// The maximum number of changes whose ids are looked up together.
@@ -80,11 +80,11 @@ impl<'a> Attempt<'a> {
         'a: 'd,
     {
         let periods = &self.tenant.run.periods;
-        let blank = Record {
+        let blank = StretchRecord {
             tenant: self.tenant.name.to_owned(),
             closing: periods.newest(),
             period: number,
-            ..Record::default()
+            ..StretchRecord::default()
         };
         let booked = self.booked(number);
         Ok(OpenPeriod {
@@ -95,7 +95,8 @@ impl<'a> Attempt<'a> {
     }
 
     pub(super) fn stop_if_asked(&self) -> Result<(), Halt> {
-        (!self.tenant.run.is_stopped.load(Ordering::Relaxed)).ok_or(Halt::Ended(Outcome::Stopped))
+        (!self.tenant.run.is_stopped.load(Ordering::Relaxed))
+            .ok_or(Halt::Ended(ComparisonOutcome::Stopped))
     }
 
     /// Reads a page of the meters that `period` bills.
@@ -113,7 +114,7 @@ impl<'a> Attempt<'a> {
             .block_on(reads::page(&run.service, name, &meters, span, cursor))?;
         (!page.erased)
             .then_some(page)
-            .ok_or(Halt::Ended(Outcome::Erased))
+            .ok_or(Halt::Ended(ComparisonOutcome::Erased))
     }
 
     /// Calls `each` with the JSON and the fields of every entry in `span`, in the order of time.
@@ -122,13 +123,13 @@ impl<'a> Attempt<'a> {
         &self,
         period: usize,
         span: [&str; 2],
-        mut each: impl FnMut(&str, Entry<'_>) -> Result<(), Error>,
+        mut each: impl FnMut(&str, LineFields<'_>) -> Result<(), Error>,
     ) -> Result<(), Halt> {
         let mut cursor = None;
         loop {
             let page = self.page(period, span, cursor.as_deref())?;
             for json in page.json() {
-                each(json, Entry::decode(json).map_err(unexpected)?)?;
+                each(json, LineFields::decode(json).map_err(unexpected)?)?;
             }
             (self.tenant.run.on_page)(page.json().len());
             let Some(next) = page.next_cursor else {
@@ -141,7 +142,7 @@ impl<'a> Attempt<'a> {
     /// Tallies the changes of a period, writes a line for each, and records any losses.
     pub(super) fn write_changes(
         &mut self,
-        changes: impl Iterator<Item = io::Result<Change>>,
+        changes: impl Iterator<Item = io::Result<EntryChange>>,
         OpenPeriod { tally, lines, .. }: &mut OpenPeriod<'_>,
     ) -> Result<(), Halt> {
         let Tenant {
@@ -149,7 +150,7 @@ impl<'a> Attempt<'a> {
         } = self.tenant;
         // The matching holds this reference for as long as lines are written.
         let tally = RefCell::new(tally);
-        let add = |change: &Change| tally.borrow_mut().add(&change.entry(), change.effect);
+        let add = |change: &EntryChange| tally.borrow_mut().add(&change.entry(), change.effect);
         let tallied = changes.map(|change| change.inspect(add));
         let mut changes = matched_by_meter(matched_by_content(tallied));
         while !self.has_given_up() {
@@ -170,7 +171,7 @@ impl<'a> Attempt<'a> {
                 run.runtime
                     .block_on(reads::look_up(&run.service, name, &ids, &meters))?;
             if lookups.iter().any(|found| found.erased) {
-                return Err(Halt::Ended(Outcome::Erased));
+                return Err(Halt::Ended(ComparisonOutcome::Erased));
             }
             let mut lookups = lookups.iter();
             for change in batch {
@@ -183,7 +184,7 @@ impl<'a> Attempt<'a> {
                 let entry = line.entry();
                 let tally = tally.borrow();
                 // A memo entry has billed nothing, so nothing is lost with it.
-                let loss = loss.filter(|loss| *loss != Doubt::Gone || !tally.is_memo(&entry));
+                let loss = loss.filter(|loss| *loss != SignOfLoss::Gone || !tally.is_memo(&entry));
                 let losses = &mut findings.losses;
                 losses.has_any |= loss.is_some();
                 let refused = loss.filter(|_| !run.refund_missing);

@@ -13,9 +13,9 @@ use crate::bill::stretch::Block;
 use crate::error::{At, Error};
 use crate::folder::{Closing, ENTRIES, TOTALS};
 use crate::format::entries;
-use crate::format::index::Record;
-use crate::format::line::{Entry, Line};
-use crate::format::totals::{self, Total};
+use crate::format::index::StretchRecord;
+use crate::format::line::{Line, LineFields};
+use crate::format::totals::{self, BilledTotal};
 
 /// A line of the books that is not decoded yet.
 pub(super) struct BookedLine {
@@ -31,8 +31,8 @@ struct Source {
 }
 
 impl BookedLine {
-    pub(super) fn entry(&self) -> Result<Entry<'_>, Error> {
-        Entry::decode(&self.json)
+    pub(super) fn entry(&self) -> Result<LineFields<'_>, Error> {
+        LineFields::decode(&self.json)
             .map_err(io::Error::other)
             .at(&self.source.path)
     }
@@ -65,7 +65,7 @@ impl Tenant<'_> {
     }
 
     /// Finds out what the period with these `records` bills. Reads only closings of formats 1 to 3.
-    pub(super) fn billable(&self, records: &[Record]) -> Result<Billable, Error> {
+    pub(super) fn billable(&self, records: &[StretchRecord]) -> Result<Billable, Error> {
         let old = records.iter().filter(|record| {
             !record.block.is_empty() && !self.run.closings[record.closing].manifest.has_memos()
         });
@@ -86,8 +86,8 @@ impl Tenant<'_> {
     /// Visits the rows that earlier closings wrote for a period with several stretches.
     pub(super) fn each_total(
         &self,
-        records: &[Record],
-        mut each: impl FnMut(&Total),
+        records: &[StretchRecord],
+        mut each: impl FnMut(&BilledTotal),
     ) -> Result<(), Error> {
         for record in records.iter().filter(|record| !record.totals.is_empty()) {
             let path = &self.run.closings[record.closing].dir.join(TOTALS);

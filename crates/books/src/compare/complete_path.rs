@@ -9,7 +9,7 @@ use headcount_runtime::sort::SORT_BYTES_MAX;
 
 use super::attempt::{Attempt, outside_its_period, unexpected};
 use super::run::Halt;
-use crate::bill::diff::{Change, Diff, Provenance};
+use crate::bill::diff::{Diff, EntryChange, Provenance};
 use crate::bill::draft::Draft;
 use crate::error::At;
 
@@ -35,7 +35,7 @@ impl Attempt<'_> {
         for &number in listed {
             let times_ms = periods.times_ms(number);
             let mut period = self.open(number, draft)?;
-            let is_outside = |change: &Change| !times_ms.contains(&change.time_ms);
+            let is_outside = |change: &EntryChange| !times_ms.contains(&change.time_ms);
             let within =
                 std::iter::from_fn(|| changes.next_if(|next| !next.as_ref().is_ok_and(is_outside)));
             self.write_changes(within, &mut period)?;

@@ -15,12 +15,12 @@ use crate::bill::accounts::Account;
 use crate::bill::draft::Draft;
 use crate::error::Error;
 use crate::folder::Closing;
-use crate::format::manifest::Tenants;
-use crate::reads::{self, Question};
+use crate::format::manifest::FolderTenants;
+use crate::reads::{self, MeasureQuestion};
 use crate::schedule::periods::Periods;
 
 /// What all tenants of a run share.
-pub(crate) struct Run {
+pub(crate) struct ComparisonRun {
     pub service: ServiceClient,
     pub runtime: Handle,
     pub periods: Periods,
@@ -33,7 +33,7 @@ pub(crate) struct Run {
     pub is_stopped: AtomicBool,
 }
 
-pub(crate) enum Outcome {
+pub(crate) enum ComparisonOutcome {
     Drafted {
         draft: Box<Draft>,
         /// Whether the draft still differed from the service after the last attempt.
@@ -52,7 +52,7 @@ pub(crate) enum Outcome {
 
 /// Why an attempt has no draft.
 pub(super) enum Halt {
-    Ended(Outcome),
+    Ended(ComparisonOutcome),
     Failed(Error),
 }
 
@@ -63,7 +63,7 @@ impl From<Error> for Halt {
 }
 
 pub(crate) struct Tenant<'a> {
-    pub run: &'a Run,
+    pub run: &'a ComparisonRun,
     pub name: &'a str,
     pub task: &'a Task,
     pub account: &'a Account,
@@ -73,9 +73,9 @@ impl Tenant<'_> {
     /// The service's digest of a meter between two instants.
     pub(super) fn read_span(&self, meter: &str, span: [&str; 2]) -> Result<Digest, Error> {
         let run = self.run;
-        let tenant = Tenants::Tenant(self.name.to_owned());
+        let tenant = FolderTenants::Tenant(self.name.to_owned());
         let mut digest = Digest::default();
-        let question = Question {
+        let question = MeasureQuestion {
             meter,
             measure: Aggregate::Digest,
             span,

@@ -16,14 +16,14 @@ use super::attempt::{Attempt, OpenPeriod, outside_its_period, unexpected};
 use super::booked_lines::BookedLine;
 use super::run::{Halt, Tenant};
 use super::search::add_changed;
-use crate::bill::diff::{Diff, Effect, Provenance};
+use crate::bill::diff::{Diff, EntryEffect, Provenance};
 use crate::bill::draft::Draft;
 use crate::bill::losses::was_voided;
 use crate::bill::net::{Net, RefundTimes};
 use crate::bill::stretch::Stretch;
 use crate::bill::tally::Tally;
 use crate::error::{At, Error};
-use crate::format::line::{BilledLines, Entry};
+use crate::format::line::{BilledLines, LineFields};
 
 impl Attempt<'_> {
     pub(super) fn draft_changed_stretches(
@@ -119,12 +119,12 @@ impl Attempt<'_> {
                 Err(outside_its_period())
             } else if stretch.blocks.is_empty() && !is_voided() {
                 entry.sign = 1;
-                period.tally.add(&entry, Effect::NEW);
+                period.tally.add(&entry, EntryEffect::NEW);
                 period.lines.add(&entry, &period.tally, None).at(scratch)
             } else if !refunds.may_contain(entry.time_ms)
                 && billed.advance_to(json, entry.time_ms, &mut diff)?
             {
-                period.tally.add(&entry, Effect::KEPT);
+                period.tally.add(&entry, EntryEffect::KEPT);
                 Ok(())
             } else {
                 let line = entry.into_line().map_err(unexpected)?;
@@ -169,7 +169,7 @@ impl Attempt<'_> {
                 tally.add_unchanged(&entry);
             }
         }
-        let add = |version: &Version| tally.add_unchanged(&Entry::of(None, version));
+        let add = |version: &Version| tally.add_unchanged(&LineFields::of(None, version));
         net.finish(add).at(scratch)
     }
 }

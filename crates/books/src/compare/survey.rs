@@ -11,16 +11,16 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use headcount_client::command::ServiceClient;
 use headcount_model::Aggregate;
 
-use crate::bill::accounts::{Balance, Balances};
+use crate::bill::accounts::{Balances, DigestBalance};
 use crate::error::Error;
 use crate::format::index::Digests;
-use crate::format::manifest::Tenants;
-use crate::reads::{self, PARALLEL_MAX, Question};
+use crate::format::manifest::FolderTenants;
+use crate::reads::{self, MeasureQuestion, PARALLEL_MAX};
 use crate::schedule::periods::Periods;
 
 /// The service's digests for one tenant.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct TenantDigests {
     /// The digests of all open periods. Each stands for a single point in time, so matching books
     /// contain no reading twice, even if the reading has moved between periods meanwhile.
     pub open: Digests,
@@ -30,23 +30,23 @@ pub(crate) struct Found {
 
 /// A tenant that must be closed.
 pub(crate) struct Task {
-    pub balance: Balance,
+    pub balance: DigestBalance,
     /// `None` if the service omitted the tenant, which is erased, hidden from the key, or has no
     /// readings left.
-    pub found: Option<Found>,
+    pub found: Option<TenantDigests>,
     /// The periods that are open for this tenant.
     pub open: Range<usize>,
 }
 
 #[derive(Default)]
-pub(crate) struct Survey {
-    tenants: BTreeMap<String, Found>,
+pub(crate) struct DigestSurvey {
+    tenants: BTreeMap<String, TenantDigests>,
 }
 
-impl Survey {
+impl DigestSurvey {
     pub(crate) async fn read(
         service: &ServiceClient,
-        tenants: &Tenants,
+        tenants: &FolderTenants,
         periods: &Periods,
     ) -> Result<Self, Error> {
         let survey = RefCell::new(Self::default());
@@ -64,7 +64,7 @@ impl Survey {
             reads::totals(
                 service,
                 tenants,
-                Question {
+                MeasureQuestion {
                     meter,
                     measure: Aggregate::Digest,
                     span,

@@ -9,9 +9,9 @@ use std::ops::Range;
 
 use headcount_model::Digest;
 
-use super::acceptance::{Findings, Source, Verdict, judge_draft};
+use super::acceptance::{DigestSource, DraftVerdict, Findings, judge_draft};
 use super::attempt::Attempt;
-use super::run::{Halt, Outcome, Tenant};
+use super::run::{ComparisonOutcome, Halt, Tenant};
 use super::search::add_changed;
 use crate::bill::draft::Draft;
 use crate::error::Error;
@@ -24,7 +24,7 @@ const ATTEMPTS_MAX: usize = 3;
 type ByPeriod = BTreeMap<usize, Digests>;
 
 impl Tenant<'_> {
-    pub(crate) fn close(&self) -> Result<Outcome, Error> {
+    pub(crate) fn close(&self) -> Result<ComparisonOutcome, Error> {
         match self.attempts() {
             Ok(outcome) | Err(Halt::Ended(outcome)) => Ok(outcome),
             Err(Halt::Failed(Error::Service(error))) => Err(Error::Tenant(self.name.into(), error)),
@@ -33,7 +33,7 @@ impl Tenant<'_> {
     }
 
     /// Drafts the tenant until [`judge_draft`] accepts a draft, or reports a loss.
-    fn attempts(&self) -> Result<Outcome, Halt> {
+    fn attempts(&self) -> Result<ComparisonOutcome, Halt> {
         let open = &self.task.open;
         let mut attempts_left = ATTEMPTS_MAX;
         let (mut listed, mut expected) = self.first_plan()?;
@@ -42,28 +42,28 @@ impl Tenant<'_> {
             let is_last = attempts_left == 0;
             let (draft, findings) = self.draft(&listed, is_last)?;
             let (drafted, by_period) = self.digests_with(&draft);
-            let mut source = Source::ServiceBeforeList;
+            let mut source = DigestSource::ServiceBeforeList;
             let verdict = loop {
                 match judge_draft(&findings, &drafted, &expected, source, is_last) {
                     Some(verdict) => break verdict,
                     None => {
                         expected = self.read_digests(open.clone())?;
-                        source = Source::ServiceAfterList;
+                        source = DigestSource::ServiceAfterList;
                     }
                 }
             };
             match verdict {
-                Verdict::Confirmed | Verdict::Busy => {
-                    return Ok(Outcome::Drafted {
+                DraftVerdict::Confirmed | DraftVerdict::Busy => {
+                    return Ok(ComparisonOutcome::Drafted {
                         draft: Box::new(draft),
-                        is_busy: verdict == Verdict::Busy,
+                        is_busy: verdict == DraftVerdict::Busy,
                         has_losses: findings.losses.has_any,
                         has_unbilled: self.has_unbilled()?,
                     });
                 }
-                Verdict::Lost => return Ok(Outcome::Lost(findings.losses.remedies)),
-                Verdict::Outdated => {}
-                Verdict::Differs => {
+                DraftVerdict::Lost => return Ok(ComparisonOutcome::Lost(findings.losses.remedies)),
+                DraftVerdict::Outdated => {}
+                DraftVerdict::Differs => {
                     if listed.len() < open.len() {
                         let found = |meter: &str| expected.get(meter);
                         listed.extend(self.changed(open.clone(), found, &by_period)?);

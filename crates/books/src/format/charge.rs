@@ -6,7 +6,7 @@ use headcount_model::check_meter_name;
 
 /// How the readings of a period become one number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Measure<'a> {
+pub(crate) enum ChargeMeasure<'a> {
     Sum,
     Max,
     Latest,
@@ -20,7 +20,7 @@ pub struct Charge<'a> {
     /// The unparsed text, which appears in the `meter` field of totals.
     pub(crate) text: &'a str,
     pub(crate) meter: &'a str,
-    pub(crate) measure: Measure<'a>,
+    pub(crate) measure: ChargeMeasure<'a>,
 }
 
 impl<'a> Charge<'a> {
@@ -30,12 +30,12 @@ impl<'a> Charge<'a> {
     /// A message that explains why the text is invalid.
     pub fn parse(text: &'a str) -> Result<Self, String> {
         let (meter, measure) = match Vec::from_iter(text.split(':'))[..] {
-            [meter] => (meter, Measure::Sum),
-            [meter, "max"] => (meter, Measure::Max),
-            [meter, "latest"] => (meter, Measure::Latest),
+            [meter] => (meter, ChargeMeasure::Sum),
+            [meter, "max"] => (meter, ChargeMeasure::Max),
+            [meter, "latest"] => (meter, ChargeMeasure::Latest),
             [meter, "distinct", name] => {
                 check_meter_name(name).map_err(|why| format!("a dimension {why}"))?;
-                (meter, Measure::Distinct(name))
+                (meter, ChargeMeasure::Distinct(name))
             }
             _ => {
                 let forms = "NAME for the sum, NAME:max, NAME:latest or NAME:distinct:DIMENSION";
@@ -62,12 +62,15 @@ mod tests {
                 .map(|charge| (charge.meter, charge.measure))
                 .ok()
         };
-        assert_eq!(parsed("max"), Some(("max", Measure::Sum)));
-        assert_eq!(parsed("gb:max"), Some(("gb", Measure::Max)));
-        assert_eq!(parsed("seats:latest"), Some(("seats", Measure::Latest)));
+        assert_eq!(parsed("max"), Some(("max", ChargeMeasure::Sum)));
+        assert_eq!(parsed("gb:max"), Some(("gb", ChargeMeasure::Max)));
+        assert_eq!(
+            parsed("seats:latest"),
+            Some(("seats", ChargeMeasure::Latest))
+        );
         assert_eq!(
             parsed("a:distinct:max"),
-            Some(("a", Measure::Distinct("max")))
+            Some(("a", ChargeMeasure::Distinct("max")))
         );
         for text in [
             "",

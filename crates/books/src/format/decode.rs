@@ -12,9 +12,9 @@ use headcount_model::Decimal;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-use super::line::{BILLED_END, Entry, Line, Named, time_ms};
+use super::line::{BILLED_END, Line, LineFields, NamedValues, time_ms};
 
-impl<'a> Entry<'a> {
+impl<'a> LineFields<'a> {
     pub(crate) fn decode(json: &'a str) -> Result<Self, String> {
         scan(json).map_or_else(|| Self::parse(json), Ok)
     }
@@ -22,7 +22,7 @@ impl<'a> Entry<'a> {
     /// Decodes any spelling.
     fn parse(json: &'a str) -> Result<Self, String> {
         let line: Decoded<'a> = serde_json::from_str(json).map_err(|error| error.to_string())?;
-        let mut values = Named::new();
+        let mut values = NamedValues::new();
         for (meter, text) in line.values.0 {
             let value = Decimal::value(&text).map_err(|why| format!("a value {why}"))?;
             values.push((meter, value));
@@ -43,7 +43,7 @@ impl<'a> Entry<'a> {
 
 impl Line {
     pub(crate) fn decode(json: &str) -> Result<Self, String> {
-        Entry::decode(json)?.into_line()
+        LineFields::decode(json)?.into_line()
     }
 }
 
@@ -53,7 +53,7 @@ struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// The members of a JSON object of strings.
 #[derive(Default)]
-struct Members<'a>(Named<'a, Cow<'a, str>>);
+struct Members<'a>(NamedValues<'a, Cow<'a, str>>);
 
 impl<'a, 'de: 'a> Deserialize<'de> for Members<'a> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
@@ -127,7 +127,7 @@ impl<'a> Rest<'a> {
     /// Takes an object of strings whose names ascend, and adds its members to `named`.
     fn object<T>(
         &mut self,
-        named: &mut Named<'a, T>,
+        named: &mut NamedValues<'a, T>,
         read: impl Fn(&'a str) -> Option<T>,
     ) -> Option<()> {
         self.skip("{")?;
@@ -143,12 +143,12 @@ impl<'a> Rest<'a> {
 }
 
 /// Returns `None` unless the line is plain.
-fn scan(json: &str) -> Option<Entry<'_>> {
+fn scan(json: &str) -> Option<LineFields<'_>> {
     if json.contains('\\') {
         return None;
     }
     let mut rest = Rest(json.strip_prefix('{')?);
-    let mut entry = Entry::default();
+    let mut entry = LineFields::default();
     if rest.skip(r#""tenant":"#).is_some() {
         rest.string()?;
         rest.skip(",")?;
@@ -186,7 +186,7 @@ mod tests {
     /// Texts with the characters that mean something in JSON.
     const TEXT: &str = "[a-cé{}:, ]{1,4}|.{1,3}";
 
-    fn billed(mut entry: Entry<'_>) -> Vec<u8> {
+    fn billed(mut entry: LineFields<'_>) -> Vec<u8> {
         let mut line = Vec::new();
         entry.sign = 1;
         entry.encode("t\"", &mut line);
@@ -214,10 +214,10 @@ mod tests {
                 "{head}\"id\":{id},\"time\":\"2025-05-01T00:00:00.250Z\",\"revision\":{revision},\
                  \"values\":{values},\"dimensions\":{dimensions}{end}"
             );
-            let parsed = Entry::parse(&line).expect("valid");
+            let parsed = LineFields::parse(&line).expect("valid");
             prop_assert_eq!(scan(&line).is_none(), line.contains('\\'));
             if let Some(scanned) = scan(&line) {
-                let fields = Entry { members: None, ..scan(&line).expect("plain") };
+                let fields = LineFields { members: None, ..scan(&line).expect("plain") };
                 prop_assert_eq!(format!("{fields:?}"), format!("{parsed:?}"));
                 prop_assert_eq!(billed(scanned), billed(parsed));
             }

@@ -3,7 +3,7 @@
 //! Invariant: over all closings, the digests of a tenant's stretch add up to the digests of the
 //! entries that its last listing kept. They are computed here, never copied from the service.
 //!
-//! Each line is a [`Record`]. Closings of version 1 have no index, so the first later closing
+//! Each line is a [`StretchRecord`]. Closings of version 1 have no index, so the first later closing
 //! begins its index with their records.
 
 use std::collections::BTreeMap;
@@ -65,7 +65,7 @@ impl Digests {
 /// What a closing adds to one stretch of one tenant. There is a record for each block of entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Record {
+pub(crate) struct StretchRecord {
     pub tenant: String,
     /// The numbers of the closing and of the period, from 0.
     pub closing: usize,
@@ -93,7 +93,7 @@ pub(crate) struct Record {
     pub unvoided: Vec<ItemHash>,
 }
 
-impl Record {
+impl StretchRecord {
     pub(crate) fn write(&self, index: &mut impl Write) -> io::Result<()> {
         serde_json::to_writer(&mut *index, self)?;
         index.write_all(b"\n")
@@ -106,18 +106,18 @@ pub(crate) fn of_version_1(
     closing: usize,
     path: &Path,
     missing: &[String],
-) -> io::Result<impl Iterator<Item = io::Result<Record>>> {
+) -> io::Result<impl Iterator<Item = io::Result<StretchRecord>>> {
     let mut records = Vec::new();
     let mut hasher = EntryHasher::default();
     entries::index(File::open(path)?, |Indexed { header, range }| {
         let tenant = header.tenant.to_owned();
         let period = header.period;
-        records.push(Record {
+        records.push(StretchRecord {
             tenant,
             closing,
             period,
             block: range,
-            ..Record::default()
+            ..StretchRecord::default()
         });
     })?;
     // The block that ends the file has no tenant.
@@ -160,14 +160,14 @@ mod tests {
             (tenant, meter, number) in (".{1,9}|\n", ".{1,9}", any::<i64>()),
             hashes in prop::collection::vec(any::<[u8; 12]>().prop_map(ItemHash), 0..3),
         ) {
-            let mut record = Record { tenant, block: 3..9, voided: hashes, ..Record::default() };
+            let mut record = StretchRecord { tenant, block: 3..9, voided: hashes, ..StretchRecord::default() };
             record.stretch = number.try_into().ok();
             record.digests.add(&meter, Decimal::from(number).into());
             record.measures.insert(meter, number.into());
             let mut line = Vec::new();
             record.write(&mut line)?;
             prop_assert_eq!(line.iter().filter(|byte| **byte == b'\n').count(), 1);
-            prop_assert_eq!(serde_json::from_slice::<Record>(&line)?, record);
+            prop_assert_eq!(serde_json::from_slice::<StretchRecord>(&line)?, record);
         }
     }
 }

@@ -18,20 +18,20 @@ use smallvec::SmallVec;
 pub(super) const BILLED_END: &str = r#","sign":1}"#;
 
 /// Names with their values, ascending by name. Unlike a map, a few need no allocation.
-pub(super) type Named<'a, T> = SmallVec<(Cow<'a, str>, T), 4>;
+pub(super) type NamedValues<'a, T> = SmallVec<(Cow<'a, str>, T), 4>;
 
 /// The fields of a line, which borrow from its JSON or from a [`Line`]. Most entries are tallied
 /// and written in this form, without an allocation.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(crate) struct Entry<'a> {
+pub(crate) struct LineFields<'a> {
     pub id: Option<Cow<'a, str>>,
     #[serde(rename = "time", serialize_with = "as_time")]
     pub time_ms: u64,
     pub revision: u64,
     #[serde(serialize_with = "as_object")]
-    pub values: Named<'a, Decimal>,
+    pub values: NamedValues<'a, Decimal>,
     #[serde(serialize_with = "as_object")]
-    pub dimensions: Named<'a, Cow<'a, str>>,
+    pub dimensions: NamedValues<'a, Cow<'a, str>>,
     /// 1 if billed, -1 if refunded, 0 for a list entry.
     #[serde(skip_serializing_if = "has_no_sign")]
     pub sign: i8,
@@ -45,7 +45,7 @@ pub(crate) struct Entry<'a> {
     pub(super) members: Option<&'a str>,
 }
 
-/// An [`Entry`] that owns its content, as a version that can be sorted and compared.
+/// An [`LineFields`] that owns its content, as a version that can be sorted and compared.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Line {
     pub id: Option<String>,
@@ -59,7 +59,10 @@ fn as_time<S: Serializer>(time_ms: &u64, to: S) -> Result<S::Ok, S::Error> {
     UtcTime(*time_ms).serialize(to)
 }
 
-fn as_object<S: Serializer, T: Serialize>(named: &Named<'_, T>, to: S) -> Result<S::Ok, S::Error> {
+fn as_object<S: Serializer, T: Serialize>(
+    named: &NamedValues<'_, T>,
+    to: S,
+) -> Result<S::Ok, S::Error> {
     to.collect_map(named.iter().map(|(name, value)| (name, value)))
 }
 
@@ -72,7 +75,7 @@ pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
     Ok(ms.cast_unsigned())
 }
 
-impl<'a> Entry<'a> {
+impl<'a> LineFields<'a> {
     /// The list entry of a version.
     pub(crate) fn of(id: Option<&'a str>, version: &'a Version) -> Self {
         let parts = version.parts();
@@ -96,7 +99,7 @@ impl<'a> Entry<'a> {
         struct Encoded<'e, 'a> {
             tenant: &'e str,
             #[serde(flatten)]
-            entry: &'e Entry<'a>,
+            entry: &'e LineFields<'a>,
         }
         // All keys are strings, and writing to a vector cannot fail.
         if let (Some(members), 1, false, false) =
@@ -125,13 +128,13 @@ impl<'a> Entry<'a> {
         struct Memo<'e, 'a> {
             tenant: &'e str,
             #[serde(flatten)]
-            entry: Entry<'a>,
+            entry: LineFields<'a>,
             sign: i8,
             memo: i8,
         }
         let memo = Memo {
             tenant,
-            entry: Entry {
+            entry: LineFields {
                 sign: 0,
                 ..self.clone()
             },
@@ -169,12 +172,12 @@ impl<'a> Entry<'a> {
 }
 
 impl Line {
-    pub(crate) fn entry(&self) -> Entry<'_> {
-        Entry {
+    pub(crate) fn entry(&self) -> LineFields<'_> {
+        LineFields {
             sign: self.sign,
             voided: self.voided,
             missing: self.missing,
-            ..Entry::of(self.id.as_deref(), &self.version)
+            ..LineFields::of(self.id.as_deref(), &self.version)
         }
     }
 }
@@ -209,7 +212,7 @@ mod tests {
     );
 
     fn booked(tenant: &str, listed: &str, sign: i8) -> String {
-        let mut entry = Entry::decode(listed).unwrap();
+        let mut entry = LineFields::decode(listed).unwrap();
         let mut line = Vec::new();
         entry.sign = sign;
         entry.encode(tenant, &mut line);

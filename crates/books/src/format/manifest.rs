@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use super::charge::{Charge, Measure};
+use super::charge::{Charge, ChargeMeasure};
 use headcount_model::shell_flag;
 
 /// The format that is written, and the latest that is read.
@@ -26,14 +26,14 @@ pub(crate) const VERSION: u32 = 4;
 /// The tenants of a folder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Tenants {
+pub enum FolderTenants {
     /// A single tenant.
     Tenant(String),
     /// The tenants whose names have this prefix; all tenants if the prefix is empty.
     Prefix(String),
 }
 
-impl Tenants {
+impl FolderTenants {
     /// Whether any name is in both selections.
     pub(crate) fn overlap(&self, other: &Self) -> bool {
         let contains = |outer: &Self, inner: &Self| match (outer, inner) {
@@ -46,7 +46,7 @@ impl Tenants {
     }
 }
 
-impl fmt::Display for Tenants {
+impl fmt::Display for FolderTenants {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tenant(name) => f.write_str(&shell_flag("--tenant", name)),
@@ -84,7 +84,8 @@ impl Period {
     }
 
     pub(crate) fn has_only_sums(&self) -> bool {
-        self.charges().all(|charge| charge.measure == Measure::Sum)
+        self.charges()
+            .all(|charge| charge.measure == ChargeMeasure::Sum)
     }
 
     pub(crate) fn bills(&self, charge: &str) -> bool {
@@ -104,7 +105,7 @@ impl Period {
 
 /// The content of `closing.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Manifest {
+pub struct ClosingManifest {
     /// The version of the format.
     pub version: u32,
     /// The period that is closed.
@@ -114,7 +115,7 @@ pub struct Manifest {
     pub tz: String,
     /// The folder's tenants.
     #[serde(flatten)]
-    pub tenants: Tenants,
+    pub tenants: FolderTenants,
     /// The meters that are free in each period that does not bill them, including stopped meters.
     #[serde(default)]
     pub ignored_meters: Vec<String>,
@@ -144,7 +145,7 @@ pub struct Manifest {
 #[derive(Serialize)]
 struct Sealed<'a> {
     #[serde(flatten)]
-    manifest: &'a Manifest,
+    manifest: &'a ClosingManifest,
     checksum: &'a str,
 }
 
@@ -159,7 +160,7 @@ pub(crate) fn sha256(bytes: &[u8]) -> String {
     HEXLOWER.encode(digest(&SHA256, bytes).as_ref())
 }
 
-impl Manifest {
+impl ClosingManifest {
     /// Whether a period that ends at `to` is final after this closing.
     pub(crate) fn is_final(&self, to: &str) -> bool {
         self.final_before.as_deref().map(instant) >= Some(instant(to))
@@ -224,8 +225,8 @@ pub(crate) mod tests {
 
     use super::*;
 
-    pub(crate) fn manifest(from: &str, to: &str) -> Manifest {
-        Manifest {
+    pub(crate) fn manifest(from: &str, to: &str) -> ClosingManifest {
+        ClosingManifest {
             version: VERSION,
             period: Period {
                 skips_cancellations: false,
@@ -235,7 +236,7 @@ pub(crate) mod tests {
                 by: vec!["model".to_owned()],
             },
             tz: "Europe/Berlin".to_owned(),
-            tenants: Tenants::Prefix("eu-".to_owned()),
+            tenants: FolderTenants::Prefix("eu-".to_owned()),
             ignored_meters: Vec::new(),
             ignores_other_meters: false,
             final_before: None,
@@ -262,12 +263,12 @@ pub(crate) mod tests {
             version in 1..=VERSION,
         ) {
             let mut written = manifest("2025-05-01T00:00:00+02:00", "2025-06-01T00:00:00.250Z");
-            (written.tenants, written.erased) = (Tenants::Tenant(name.clone()), vec![name]);
+            (written.tenants, written.erased) = (FolderTenants::Tenant(name.clone()), vec![name]);
             written.version = version;
             let mut bytes = written.encode();
-            prop_assert_eq!(Manifest::decode(&bytes), Ok(written));
+            prop_assert_eq!(ClosingManifest::decode(&bytes), Ok(written));
             *at.get_mut(&mut bytes) ^= flip;
-            prop_assert!(Manifest::decode(&bytes).is_err());
+            prop_assert!(ClosingManifest::decode(&bytes).is_err());
         }
     }
 }

@@ -18,17 +18,17 @@ const LEADING: [&str; 2] = ["tenant", "meter"];
 const TRAILING: [&str; 6] = ["from", "to", "value", "count", "adjustment", "period_total"];
 
 /// The dimensions of a group by name, with `None` for a missing one.
-pub(crate) type Group = BTreeMap<String, Option<String>>;
+pub(crate) type GroupDimensions = BTreeMap<String, Option<String>>;
 
 /// What a closing bills for one tenant, meter, group and period.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Total {
+pub struct BilledTotal {
     /// The tenant.
     pub tenant: String,
     /// The meter, with its measure unless that is the sum: `gb:max`.
     pub meter: String,
     /// The dimensions of the period's `by`, with `None` for a missing one. Only sums have any.
-    pub dimensions: Group,
+    pub dimensions: GroupDimensions,
     /// The beginning of the period.
     pub from: String,
     /// The end of the period.
@@ -44,7 +44,9 @@ pub struct Total {
     pub period_total: Option<Decimal>,
 }
 
-pub(crate) fn read(path: &Path) -> io::Result<impl Iterator<Item = io::Result<Total>> + use<>> {
+pub(crate) fn read(
+    path: &Path,
+) -> io::Result<impl Iterator<Item = io::Result<BilledTotal>> + use<>> {
     read_range(path, &(0..u64::MAX))
 }
 
@@ -52,7 +54,7 @@ pub(crate) fn read(path: &Path) -> io::Result<impl Iterator<Item = io::Result<To
 pub(crate) fn read_range(
     path: &Path,
     range: &Range<u64>,
-) -> io::Result<impl Iterator<Item = io::Result<Total>> + use<>> {
+) -> io::Result<impl Iterator<Item = io::Result<BilledTotal>> + use<>> {
     let mut file = File::open(path)?;
     file.seek(SeekFrom::Start(range.start))?;
     let lines = BufReader::new(file.take(range.end - range.start)).lines();

@@ -9,7 +9,7 @@ use jiff::civil::{DateTime, Time};
 use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Span, Timestamp};
 
-use crate::format::manifest::{Manifest, instant};
+use crate::format::manifest::{ClosingManifest, instant};
 
 /// Before and after every boundary, in every zone.
 const ALL_TIME: [&str; 2] = ["1969-01-01", "9999-01-01"];
@@ -24,7 +24,7 @@ pub(super) struct Dates<'a> {
 }
 
 impl<'a> Dates<'a> {
-    pub(super) fn new(zone: &'a TimeZone, closings: &[&'a Manifest]) -> Self {
+    pub(super) fn new(zone: &'a TimeZone, closings: &[&'a ClosingManifest]) -> Self {
         let start = closings.first().map(|first| &*first.period.from);
         let ends = closings.iter().map(|closing| &*closing.period.to);
         let boundaries = start.into_iter().chain(ends).collect();

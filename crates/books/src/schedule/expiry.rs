@@ -7,12 +7,12 @@ use jiff::Timestamp;
 
 use super::periods::Periods;
 use crate::error::Error;
-use crate::format::manifest::{Manifest, instant};
+use crate::format::manifest::{ClosingManifest, instant};
 
 /// Removes the expired periods from the open periods. Returns a warning if any was open.
 pub(crate) fn skip_expired(
     periods: &mut Periods,
-    new: &Manifest,
+    new: &ClosingManifest,
     horizon: Timestamp,
 ) -> Result<Option<String>, Error> {
     periods.expired = (0..periods.open.end)

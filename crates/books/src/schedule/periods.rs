@@ -8,7 +8,7 @@ use std::ops::{Index, Range};
 
 use headcount_model::Digest;
 
-use crate::format::manifest::{Manifest, Period, instant};
+use crate::format::manifest::{ClosingManifest, Period, instant};
 
 /// One of the reads that add up to a meter's digest.
 pub(crate) struct Term {
@@ -42,7 +42,7 @@ impl Index<usize> for Periods {
 }
 
 impl Periods {
-    pub(crate) fn new(closed: &[&Manifest], new: &Period) -> Self {
+    pub(crate) fn new(closed: &[&ClosingManifest], new: &Period) -> Self {
         let all = Vec::from_iter(
             closed
                 .iter()

@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 
 use super::dates::Dates;
 use crate::format::charge::Charge;
-use crate::format::manifest::{Manifest, Period, Tenants, VERSION, instant};
+use crate::format::manifest::{ClosingManifest, FolderTenants, Period, VERSION, instant};
 
 /// The maximum number of meters in a period, which is the limit of a list request.
 const METERS_MAX: usize = 256;
@@ -28,7 +28,7 @@ pub struct Request {
     /// The time zone. A new folder defaults to UTC.
     pub tz: Option<TimeZone>,
     /// The tenants. A new folder defaults to all tenants.
-    pub tenants: Option<Tenants>,
+    pub tenants: Option<FolderTenants>,
     /// [Charges](Charge) to bill in addition to the previous closing's.
     pub meters: Vec<String>,
     /// Charges that end with the previous period, or have ended before.
@@ -44,11 +44,11 @@ pub struct Request {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Plan {
+pub(crate) enum ClosingPlan {
     /// The closing at this index already has the requested end.
     Repeat(usize),
     /// A new closing, without its results and hashes.
-    New(Box<Manifest>),
+    New(Box<ClosingManifest>),
 }
 
 fn deduplicated(names: impl IntoIterator<Item = String>) -> Vec<String> {
@@ -61,9 +61,9 @@ fn deduplicated(names: impl IntoIterator<Item = String>) -> Vec<String> {
 
 impl Request {
     /// Returns the folder's zone and tenants. Flags cannot change them after the first closing.
-    fn fixed(&self, first: Option<&Manifest>) -> Result<(TimeZone, Tenants), String> {
+    fn fixed(&self, first: Option<&ClosingManifest>) -> Result<(TimeZone, FolderTenants), String> {
         let Some(first) = first else {
-            let all = Tenants::Prefix(String::new());
+            let all = FolderTenants::Prefix(String::new());
             let zone = self.tz.clone().unwrap_or(TimeZone::UTC);
             return Ok((zone, self.tenants.clone().unwrap_or(all)));
         };
@@ -84,7 +84,11 @@ impl Request {
     }
 
     /// Plans the run, given the existing closings and the current time.
-    pub(crate) fn plan(&self, closings: &[&Manifest], now: Timestamp) -> Result<Plan, String> {
+    pub(crate) fn plan(
+        &self,
+        closings: &[&ClosingManifest],
+        now: Timestamp,
+    ) -> Result<ClosingPlan, String> {
         let (zone, tenants) = self.fixed(closings.first().copied())?;
         self.check_stops(closings)?;
         let dates = Dates::new(&zone, closings);
@@ -111,14 +115,14 @@ impl Request {
         let previous = closings.last();
         if let Some(at) = repeated {
             self.check_repeat(&closings[at].period, final_before)?;
-            return Ok(Plan::Repeat(at));
+            return Ok(ClosingPlan::Repeat(at));
         } else if instant(&to) <= instant(&from) {
             return Err(format!("--to is {to}, but must be after {from}"));
         } else if instant(&to) > now {
             return Err(format!("--to is {to}, which is not in the past yet"));
         }
         let period = self.period(from, to, last)?;
-        Ok(Plan::New(Box::new(Manifest {
+        Ok(ClosingPlan::New(Box::new(ClosingManifest {
             version: VERSION,
             ignored_meters: self.ignored(closings, &period)?,
             ignores_other_meters: self.ignores_other_meters
@@ -137,7 +141,7 @@ impl Request {
         })))
     }
 
-    fn check_stops(&self, closings: &[&Manifest]) -> Result<(), String> {
+    fn check_stops(&self, closings: &[&ClosingManifest]) -> Result<(), String> {
         for text in &self.stopped_meters {
             if self.meters.contains(text) {
                 return Err(format!(
@@ -160,7 +164,7 @@ impl Request {
     /// The boundary of `--final-before`, unless no period is before it, or all those are final.
     fn newly_final(
         &self,
-        closings: &[&Manifest],
+        closings: &[&ClosingManifest],
         [from, to]: [&str; 2],
         dates: &Dates<'_>,
     ) -> Result<Option<String>, String> {
@@ -200,14 +204,15 @@ impl Request {
     }
 
     /// The meters that were ever ignored or stopped.
-    fn ignored(&self, closings: &[&Manifest], new: &Period) -> Result<Vec<String>, String> {
+    fn ignored(&self, closings: &[&ClosingManifest], new: &Period) -> Result<Vec<String>, String> {
         let is_named = |meter| {
             let mut charges = self.meters.iter().flat_map(|text| Charge::parse(text));
             charges.any(|charge| charge.meter == meter)
         };
         for Charge { text, meter, .. } in new.charges() {
             // Beside `--meter`, the flag can only mean the earlier periods that lack the meter.
-            let lacks_it = |closing: &&Manifest| !closing.period.meter_names().contains(meter);
+            let lacks_it =
+                |closing: &&ClosingManifest| !closing.period.meter_names().contains(meter);
             if self.ignored_meters.iter().any(|name| name == meter)
                 && !(is_named(meter) && closings.iter().any(lacks_it))
             {
@@ -287,7 +292,7 @@ mod tests {
     use super::*;
     use crate::format::manifest::tests::manifest;
 
-    fn plan(change: impl Fn(&mut Request)) -> Result<Plan, String> {
+    fn plan(change: impl Fn(&mut Request)) -> Result<ClosingPlan, String> {
         let may = manifest("2025-05-01T00:00:00+02:00", "2025-06-01T00:00:00+02:00");
         let mut request = Request {
             to: "2025-07-01".to_owned(),
@@ -304,7 +309,7 @@ mod tests {
             flags.meters = vec!["cost".to_owned(), "tokens".to_owned()];
             flags.by = Some(Vec::new());
         });
-        let Ok(Plan::New(june)) = planned else {
+        let Ok(ClosingPlan::New(june)) = planned else {
             panic!("{planned:?}");
         };
         assert_eq!(june.period.from, "2025-06-01T00:00:00+02:00");
@@ -313,7 +318,7 @@ mod tests {
         assert!(june.period.by.is_empty());
         assert_eq!(
             plan(|flags| flags.to = "2025-06-01".into()),
-            Ok(Plan::Repeat(0))
+            Ok(ClosingPlan::Repeat(0))
         );
     }
 
@@ -361,7 +366,7 @@ mod tests {
             |flags| flags.final_before = Some("2025-08-01".into()),
             "--final-before is",
         );
-        let one = |flags: &mut Request| flags.tenants = Some(Tenants::Tenant("eu-".into()));
+        let one = |flags: &mut Request| flags.tenants = Some(FolderTenants::Tenant("eu-".into()));
         refused(one, "--tenant eu- differs");
     }
 }

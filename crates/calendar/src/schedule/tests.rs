@@ -75,7 +75,11 @@ fn readings_have_boundaries_on_any_millisecond_and_finer_digits_are_cut() {
             NOW,
         )
     };
-    let months = at("2025-03-14T09:23:41.2509", "2025-05-01", Some(Step::Month));
+    let months = at(
+        "2025-03-14T09:23:41.2509",
+        "2025-05-01",
+        Some(BucketStep::Month),
+    );
     assert_eq!(
         months.expect("valid").boundaries(),
         [
@@ -357,7 +361,7 @@ fn boundaries_between_two_offsets_need_a_zone() {
     let asked = Asked {
         from,
         to: Some(april),
-        step: Some(Step::Day),
+        step: Some(BucketStep::Day),
         zone: None,
     };
     let days = Schedule::new(Resolution::Quarter, asked, NOW);

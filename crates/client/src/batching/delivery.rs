@@ -11,7 +11,7 @@ use reqwest::header::CONTENT_TYPE;
 use serde::Deserialize;
 
 use super::transport::Transport;
-use super::types::{Conflict, Entry, Failure, Kind};
+use super::types::{Conflict, Failure, QueuedItem, QueuedKind};
 use crate::error::{ClientError, ItemError};
 
 /// The default limit of nginx.
@@ -48,12 +48,12 @@ pub(super) enum Action {
 }
 
 /// An item that was refused for its own sake, so that the items behind it were delivered.
-pub(super) struct Refusal {
-    pub entry: Entry,
+pub(super) struct RefusedItem {
+    pub entry: QueuedItem,
     pub error: ClientError,
 }
 
-impl Refusal {
+impl RefusedItem {
     /// Whether another key, or another way to the service, may deliver the item.
     pub(super) fn may_pass_later(&self) -> bool {
         self.error.is_foreign() || matches!(self.error, ClientError::Refused { status: 403, .. })
@@ -66,19 +66,19 @@ impl Refusal {
 
 /// What became of the items that do not simply count.
 #[derive(Default)]
-pub(super) struct Outcome {
-    pub refused: Vec<Refusal>,
+pub(super) struct DeliveryOutcome {
+    pub refused: Vec<RefusedItem>,
     pub conflicts: Vec<Conflict>,
     /// The number of conflicting readings of other clients.
     pub spooled_conflicts: usize,
     /// The error that ended the delivery early, and the items that were left.
-    pub unsent: Option<(ClientError, Vec<Entry>)>,
+    pub unsent: Option<(ClientError, Vec<QueuedItem>)>,
 }
 
-impl Outcome {
+impl DeliveryOutcome {
     /// Gives up all that was not acknowledged.
     pub(super) fn into_failures(self) -> Vec<Failure> {
-        let mut failures = Vec::from_iter(self.refused.into_iter().map(Refusal::into_failure));
+        let mut failures = Vec::from_iter(self.refused.into_iter().map(RefusedItem::into_failure));
         if let Some((error, unsent)) = self.unsent {
             failures.extend(unsent.into_iter().map(|it| it.failed(error.clone())));
         }
@@ -88,7 +88,7 @@ impl Outcome {
     /// Notes the invalid items and the conflicts of a batch. Its other items are durable.
     fn note(
         &mut self,
-        batch: &[&Entry],
+        batch: &[&QueuedItem],
         receipt: Receipt,
         may_count: bool,
     ) -> Result<(), ClientError> {
@@ -105,29 +105,34 @@ impl Outcome {
             // A correction may have counted at an earlier attempt, and have been replaced since.
             let is_certain = code == "conflicting";
             match batch.get(index) {
-                Some(Entry::Reading { reading, is_retry })
+                Some(QueuedItem::Reading { reading, is_retry })
                     if is_certain || !(may_count || *is_retry) =>
                 {
                     let reading = (**reading).clone();
                     self.conflicts.push(Conflict { reading, code });
                 }
-                Some(Entry::Spooled(_)) if is_certain => self.spooled_conflicts += 1,
+                Some(QueuedItem::Spooled(_)) if is_certain => self.spooled_conflicts += 1,
                 _ => {}
             }
         }
         Ok(())
     }
 
-    fn refuse(&mut self, entry: &Entry, error: ClientError) {
+    fn refuse(&mut self, entry: &QueuedItem, error: ClientError) {
         let entry = entry.clone();
-        self.refused.push(Refusal { entry, error });
+        self.refused.push(RefusedItem { entry, error });
     }
 }
 
-pub(super) async fn deliver(transport: &Transport, action: Action, items: &[Entry]) -> Outcome {
+pub(super) async fn deliver(
+    transport: &Transport,
+    action: Action,
+    items: &[QueuedItem],
+) -> DeliveryOutcome {
     let of_kind = |kind| Vec::from_iter(items.iter().filter(|item| item.kind() == kind));
-    let mut groups = Vec::from([Kind::Reading, Kind::Event, Kind::Item].map(of_kind));
-    let mut outcome = Outcome::default();
+    let mut groups =
+        Vec::from([QueuedKind::Reading, QueuedKind::Event, QueuedKind::Item].map(of_kind));
+    let mut outcome = DeliveryOutcome::default();
     let mut size = transport.options.batch_size;
     let mut refusals = 0;
     // Whether a failed attempt since the last acknowledgement may have stored its items.
@@ -168,7 +173,7 @@ pub(super) async fn deliver(transport: &Transport, action: Action, items: &[Entr
                     if may_count {
                         unsent[..batch.len()]
                             .iter_mut()
-                            .for_each(Entry::mark_as_retry);
+                            .for_each(QueuedItem::mark_as_retry);
                     }
                     outcome.unsent = Some((error, unsent));
                     return outcome;
@@ -192,7 +197,7 @@ pub(super) async fn deliver(transport: &Transport, action: Action, items: &[Entr
 }
 
 /// Splits a batch by tenant, if it has several.
-fn halve_tenants<'a>(batch: &[&'a Entry]) -> Option<[Vec<&'a Entry>; 2]> {
+fn halve_tenants<'a>(batch: &[&'a QueuedItem]) -> Option<[Vec<&'a QueuedItem>; 2]> {
     let tenants: BTreeSet<_> = batch.iter().map(|item| item.tenant()).collect();
     let half: BTreeSet<_> = tenants.iter().step_by(2).collect();
     let halves = batch.iter().partition(|item| half.contains(&item.tenant()));
@@ -215,7 +220,7 @@ async fn post_nothing(
     transport: &Transport,
     is_final: impl Fn(&ClientError) -> bool,
 ) -> Result<(), ClientError> {
-    let path = path(transport, Action::Add, Kind::Item);
+    let path = path(transport, Action::Add, QueuedKind::Item);
     let mut may_count = false;
     let posted = transport.request_until(is_final, &mut may_count, &path, |http, url| {
         let request = http.post(url).header(CONTENT_TYPE, "application/x-ndjson");
@@ -225,7 +230,7 @@ async fn post_nothing(
 }
 
 /// Encodes as many leading items as fit into one body. Returns the body and those items.
-fn encode<'a, 'b>(items: &'a [&'b Entry]) -> (Bytes, &'a [&'b Entry]) {
+fn encode<'a, 'b>(items: &'a [&'b QueuedItem]) -> (Bytes, &'a [&'b QueuedItem]) {
     let mut body = Vec::new();
     for (index, item) in items.iter().enumerate() {
         let before = body.len();
@@ -240,11 +245,11 @@ fn encode<'a, 'b>(items: &'a [&'b Entry]) -> (Bytes, &'a [&'b Entry]) {
     (body.into(), items)
 }
 
-fn path(transport: &Transport, action: Action, kind: Kind) -> String {
+fn path(transport: &Transport, action: Action, kind: QueuedKind) -> String {
     let post = match (action, kind) {
-        (Action::Add, Kind::Item) => PostKind::Items,
-        (Action::Add, Kind::Event) => PostKind::Events,
-        (Action::Add, Kind::Reading) => PostKind::Readings,
+        (Action::Add, QueuedKind::Item) => PostKind::Items,
+        (Action::Add, QueuedKind::Event) => PostKind::Events,
+        (Action::Add, QueuedKind::Reading) => PostKind::Readings,
         (Action::Void, _) => PostKind::Voids,
         (Action::VoidReadings, _) => PostKind::ReadingVoids,
     };
@@ -259,7 +264,7 @@ async fn post(
     transport: &Transport,
     action: Action,
     body: Bytes,
-    batch: &[&Entry],
+    batch: &[&QueuedItem],
     may_count: &mut bool,
 ) -> Result<Receipt, ClientError> {
     let path = path(transport, action, batch[0].kind());

@@ -11,7 +11,7 @@ use super::Client;
 use super::concern::Concern;
 use super::types::ReadError;
 use crate::error::ClientError;
-use crate::public::Answer;
+use crate::public::WholeResponse;
 use crate::read_call::{ReadCall, ReadRequest};
 
 /// How long the service may scan for a read of usage, or a page of readings.
@@ -45,7 +45,7 @@ impl Client {
     async fn ask_in_session(
         &self,
         mut request: ReadRequest,
-    ) -> Result<(Exactness, Answer), ClientError> {
+    ) -> Result<(Exactness, WholeResponse), ClientError> {
         let transport = &self.queue.transport;
         let (mut tokens, needs_strong) = {
             let session = transport.session.lock();
@@ -77,7 +77,7 @@ impl Client {
         &self,
         request: &ReadRequest,
         tokens: &[String],
-    ) -> Result<(Exactness, Answer), ClientError> {
+    ) -> Result<(Exactness, WholeResponse), ClientError> {
         let transport = &self.queue.transport;
         let mut query = request.query.clone();
         query.extend(tokens.iter().map(|token| ("after", token.clone())));

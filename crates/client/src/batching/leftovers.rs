@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::delivery::{Action, Outcome, Refusal, deliver, probe};
+use super::delivery::{Action, DeliveryOutcome, RefusedItem, deliver, probe};
 use super::spool::Spool;
 use super::spool_files::{self, Taken, append, remove_if_empty, take};
 use super::transport::Transport;
-use super::types::Entry;
+use super::types::QueuedItem;
 use super::warnings::log;
 use crate::error::ClientError;
 
@@ -89,7 +89,10 @@ async fn deliver_files(
 }
 
 /// Waits only for a rate limit, at which a file could never be delivered in one attempt.
-async fn deliver_at_rate(transport: &Transport, entries: &[Entry]) -> Result<Outcome, ClientError> {
+async fn deliver_at_rate(
+    transport: &Transport,
+    entries: &[QueuedItem],
+) -> Result<DeliveryOutcome, ClientError> {
     let mut outcome = deliver(transport, Action::Add, entries).await;
     while let Some((error, unsent)) = outcome.unsent.take() {
         if !matches!(error, ClientError::Unavailable { status: 429, .. }) {
@@ -105,10 +108,10 @@ async fn deliver_at_rate(transport: &Transport, entries: &[Entry]) -> Result<Out
 }
 
 /// Sets aside the items that may pass later, and deletes their file.
-fn settle(spool: &Spool, taken: &Taken, outcome: &Outcome) -> io::Result<()> {
+fn settle(spool: &Spool, taken: &Taken, outcome: &DeliveryOutcome) -> io::Result<()> {
     let mut aside = BTreeMap::<_, Vec<_>>::new();
     // The service's clock may be the wrong one, and no caller is left to judge that.
-    let stays = |it: &&Refusal| it.may_pass_later() || it.error.is_time_ahead();
+    let stays = |it: &&RefusedItem| it.may_pass_later() || it.error.is_time_ahead();
     for refusal in outcome.refused.iter().filter(stays) {
         let kind = if refusal.error.is_moot() {
             spool_files::forbidden_kind(&taken.kind, spool.tag())

@@ -13,9 +13,9 @@ use super::types::ReadError;
 use crate::error::ClientError;
 use crate::meters::{MeterNames, MeterTenants, MeterUsage, Meters};
 use crate::paging::NextPage;
-use crate::params::{MeterParams, Query};
+use crate::params::{MeterParams, QueryPairs};
 use crate::read_call::ReadCall;
-use crate::route::Route;
+use crate::route::TenantRoute;
 use crate::total::MeterTotal;
 
 /// The amounts that currently count for one reading id.
@@ -58,7 +58,7 @@ impl Client {
         tenant: &str,
         id: &str,
     ) -> Result<ReadingLookup, ReadError<ReadingLookup>> {
-        let call = ReadCall::json(Route::reading(tenant, id)?.target, Query::new());
+        let call = ReadCall::json(TenantRoute::reading(tenant, id)?.target, QueryPairs::new());
         self.read(Concern::Readings(tenant), call).await
     }
 

@@ -46,7 +46,7 @@ use queue::Queue;
 use sender::Sender;
 use spool::Spool;
 use transport::Transport;
-use types::Entry;
+use types::QueuedItem;
 
 /// A client of one service, for use on Tokio. Clones share one queue.
 ///
@@ -192,7 +192,7 @@ impl Client {
     /// # Errors
     /// As [`add`](Self::add).
     pub async fn add_item(&self, item: Item) -> Result<(), DeliveryError> {
-        self.queue.add(Entry::Item(item)).await
+        self.queue.add(QueuedItem::Item(item)).await
     }
 
     /// Queues a reading. Without a time, revision 0 gets the present one.
@@ -217,7 +217,7 @@ impl Client {
     /// As [`add`](Self::add), and at once for an invalid value, dimension or revision.
     pub async fn add_reading(&self, mut reading: Reading) -> Result<(), DeliveryError> {
         let prepared = reading.prepare(SystemTime::now());
-        let entry = Entry::of_reading(reading);
+        let entry = QueuedItem::of_reading(reading);
         match prepared {
             Ok(()) => self.queue.add(entry).await,
             Err(why) => Err(DeliveryError::returned([entry.invalid(why)])),

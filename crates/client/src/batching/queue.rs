@@ -13,12 +13,12 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::concern::Concern;
-use super::delivery::{Outcome, Refusal};
+use super::delivery::{DeliveryOutcome, RefusedItem};
 use super::leftovers::{Declined, deliver_leftovers, discard};
 use super::spool::Spool;
 use super::spool_files::{Shelf, remove_if_empty};
 use super::transport::Transport;
-use super::types::{Conflict, DeliveryError, DeliveryErrorKind, Entry, Kind};
+use super::types::{Conflict, DeliveryError, DeliveryErrorKind, QueuedItem, QueuedKind};
 use super::warnings::log;
 use crate::error::ClientError;
 
@@ -32,10 +32,10 @@ const LISTED_MAX: usize = 1_000;
 const LEFTOVERS_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub(super) struct State {
-    items: Vec<Entry>,
+pub(super) struct ClientQueueState {
+    items: Vec<QueuedItem>,
     /// The items of the running round.
-    in_flight: Arc<Vec<Entry>>,
+    in_flight: Arc<Vec<QueuedItem>>,
     /// When the first of `items` was added, or put back.
     pub oldest: Option<Instant>,
     pub is_due: bool,
@@ -48,7 +48,7 @@ pub(super) struct State {
     /// The error of the last round, if that left items.
     pub outage: Option<ClientError>,
     failed_rounds: u64,
-    refused: Vec<Refusal>,
+    refused: Vec<RefusedItem>,
     conflicts: Vec<Conflict>,
     reports: u64,
     last_report: Option<DeliveryError>,
@@ -58,19 +58,19 @@ pub(super) struct State {
     copied: (u64, usize),
 }
 
-impl State {
+impl ClientQueueState {
     pub(super) fn pending(&self) -> usize {
         self.in_flight.len() + self.items.len()
     }
 
-    fn entries(&self) -> impl Iterator<Item = &Entry> {
+    fn entries(&self) -> impl Iterator<Item = &QueuedItem> {
         self.in_flight.iter().chain(&self.items)
     }
 
     /// Begins a round. The items of a round that was interrupted may count already.
-    pub(super) fn take(&mut self) -> Arc<Vec<Entry>> {
+    pub(super) fn take(&mut self) -> Arc<Vec<QueuedItem>> {
         let mut all = Arc::unwrap_or_clone(mem::take(&mut self.in_flight));
-        all.iter_mut().for_each(Entry::mark_as_retry);
+        all.iter_mut().for_each(QueuedItem::mark_as_retry);
         all.append(&mut self.items);
         (self.in_flight, self.taken) = (Arc::new(all), self.added);
         (self.oldest, self.is_due) = (None, false);
@@ -78,7 +78,7 @@ impl State {
     }
 
     fn holds(&self, concern: Concern<'_>) -> bool {
-        (self.entries()).any(|it| concern.covers(it.tenant(), it.kind() == Kind::Reading))
+        (self.entries()).any(|it| concern.covers(it.tenant(), it.kind() == QueuedKind::Reading))
     }
 
     fn kept(&self, error: &ClientError) -> DeliveryError {
@@ -92,9 +92,9 @@ impl State {
         self.report_these(refused)
     }
 
-    fn report_these(&mut self, refused: Vec<Refusal>) -> DeliveryError {
+    fn report_these(&mut self, refused: Vec<RefusedItem>) -> DeliveryError {
         self.reports += 1;
-        let failures = refused.into_iter().map(Refusal::into_failure);
+        let failures = refused.into_iter().map(RefusedItem::into_failure);
         let error = DeliveryError::returned(Vec::from_iter(failures));
         self.last_report.insert(error).clone()
     }
@@ -111,7 +111,7 @@ impl State {
 
 pub(super) struct Queue {
     pub transport: Transport,
-    pub state: Mutex<State>,
+    pub state: Mutex<ClientQueueState>,
     changed: Notify,
     spool: Spool,
     /// `None` once the default spool has no items of earlier clients.
@@ -132,7 +132,7 @@ impl Queue {
         }
     }
 
-    pub(super) async fn add(self: &Arc<Self>, mut item: Entry) -> Result<(), DeliveryError> {
+    pub(super) async fn add(self: &Arc<Self>, mut item: QueuedItem) -> Result<(), DeliveryError> {
         let (tenant, id) = item.names();
         if tenant.len() + id.len() > ITEM_BYTES_MAX {
             let why = "a tenant has at most 256 characters, and an id 512".to_owned();
@@ -150,12 +150,12 @@ impl Queue {
     }
 
     /// Returns the item if there is no room.
-    fn offer(self: &Arc<Self>, entry: Entry) -> Result<Option<Entry>, DeliveryError> {
+    fn offer(self: &Arc<Self>, entry: QueuedItem) -> Result<Option<QueuedItem>, DeliveryError> {
         let options = &self.transport.options;
         let mut state = self.state.lock();
         if state.refused.len() >= options.max_pending {
             let error = ClientError::NoAnswer("not sent, after too many failures".to_owned());
-            state.refused.push(Refusal { entry, error });
+            state.refused.push(RefusedItem { entry, error });
             return Err(state.report());
         }
         if !self.has_room(&state) {
@@ -166,11 +166,11 @@ impl Queue {
     }
 
     /// Adds a settlement, for which there is always room.
-    pub(super) fn add_at_once(self: &Arc<Self>, entry: Entry) {
+    pub(super) fn add_at_once(self: &Arc<Self>, entry: QueuedItem) {
         self.push(self.state.lock(), entry);
     }
 
-    fn push(self: &Arc<Self>, mut state: MutexGuard<'_, State>, entry: Entry) {
+    fn push(self: &Arc<Self>, mut state: MutexGuard<'_, ClientQueueState>, entry: QueuedItem) {
         state.items.push(entry);
         state.added += 1;
         state.oldest.get_or_insert_with(Instant::now);
@@ -190,7 +190,7 @@ impl Queue {
         self.changed.notify_waiters();
     }
 
-    fn start_sender(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+    fn start_sender(self: &Arc<Self>, mut state: MutexGuard<'_, ClientQueueState>) {
         if state.pending() > 0 && !mem::replace(&mut state.has_sender, true) {
             // A runtime that is ending drops the sender at once, which locks the state.
             drop(state);
@@ -281,7 +281,7 @@ impl Queue {
         let taken = Vec::from_iter(state.refused.extract_if(.., |it| {
             lacks(
                 it.entry.tenant(),
-                it.entry.kind() == Kind::Reading,
+                it.entry.kind() == QueuedKind::Reading,
                 &it.error,
             )
         }));
@@ -334,20 +334,21 @@ impl Queue {
     /// and either `retry_for` has passed or a retry cannot help.
     async fn wait_for_sender(
         self: &Arc<Self>,
-        holds: impl Fn(&State) -> bool,
+        holds: impl Fn(&ClientQueueState) -> bool,
     ) -> Result<(), ClientError> {
         let before = {
             let mut state = self.state.lock();
             self.hurry(&mut state);
             state.failed_rounds
         };
-        let outage = |state: &State| {
+        let outage = |state: &ClientQueueState| {
             state
                 .outage
                 .clone()
                 .filter(|_| state.failed_rounds > before)
         };
-        let is_hopeless = |state: &State| outage(state).is_some_and(|it| !it.is_retryable());
+        let is_hopeless =
+            |state: &ClientQueueState| outage(state).is_some_and(|it| !it.is_retryable());
         let early = self.send_until(|state| holds(state) || is_hopeless(state));
         let _ = timeout(self.transport.options.retry_for, early).await;
         self.send_until(|state| holds(state) || outage(state).is_some())
@@ -359,23 +360,23 @@ impl Queue {
     }
 
     /// Like [`Self::until`], and keeps a sender running meanwhile.
-    async fn send_until(self: &Arc<Self>, holds: impl Fn(&State) -> bool) {
+    async fn send_until(self: &Arc<Self>, holds: impl Fn(&ClientQueueState) -> bool) {
         while !holds(&self.state.lock()) {
             self.start_sender(self.state.lock());
             self.until(|state| holds(state) || !state.has_sender).await;
         }
     }
 
-    fn has_room(&self, state: &State) -> bool {
+    fn has_room(&self, state: &ClientQueueState) -> bool {
         state.pending() < self.transport.options.max_pending
     }
 
-    fn hurry(&self, state: &mut State) {
+    fn hurry(&self, state: &mut ClientQueueState) {
         state.is_due = !state.items.is_empty();
         self.changed.notify_waiters();
     }
 
-    pub(super) async fn until(&self, holds: impl Fn(&State) -> bool) {
+    pub(super) async fn until(&self, holds: impl Fn(&ClientQueueState) -> bool) {
         loop {
             let changed = self.changed.notified();
             if holds(&self.state.lock()) {
@@ -386,9 +387,9 @@ impl Queue {
     }
 
     /// Ends the running round.
-    pub(super) fn settle(&self, state: &mut State, outcome: Outcome) {
+    pub(super) fn settle(&self, state: &mut ClientQueueState, outcome: DeliveryOutcome) {
         let warnings = &self.transport.warnings;
-        if let Some(Refusal { entry, error }) = outcome.refused.first() {
+        if let Some(RefusedItem { entry, error }) = outcome.refused.first() {
             let (tenant, id) = entry.names();
             (warnings.refusals).log(format_args!("{id:?} of {tenant:?} was refused: {error}"));
         }

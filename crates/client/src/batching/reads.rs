@@ -11,10 +11,10 @@ use super::types::ReadError;
 use crate::cohorts::TenantCohorts;
 use crate::error::ClientError;
 use crate::paging::NextPage;
-use crate::params::{CountsParams, Query, TenantsParams, UsageParams};
-use crate::public::{Counts, TenantCount, requests};
+use crate::params::{CountsParams, QueryPairs, TenantsParams, UsageParams};
+use crate::public::{CountsResponse, TenantCount, requests};
 use crate::read_call::ReadCall;
-use crate::route::Route;
+use crate::route::TenantRoute;
 use crate::usage::{TenantUsage, UsagePageRequest};
 
 /// The result of looking up an id.
@@ -55,14 +55,14 @@ impl Client {
     /// # Errors
     /// [`ReadError`].
     pub async fn count(&self, tenant: &str) -> Result<u64, ReadError<u64>> {
-        let route = Route::count(tenant)?;
+        let route = TenantRoute::count(tenant)?;
         let call = if route.is_by_query {
-            ReadCall::json(route.target, Query::new()).and_then(|answer: Counts| {
+            ReadCall::json(route.target, QueryPairs::new()).and_then(|answer: CountsResponse| {
                 let count = answer.counts.first().map(|row| row.count);
                 count.ok_or_else(|| ClientError::Unexpected("it has no count".to_owned()))
             })
         } else {
-            ReadCall::json(route.target, Query::new()).and_then(|OneCount { count }| Ok(count))
+            ReadCall::json(route.target, QueryPairs::new()).and_then(|OneCount { count }| Ok(count))
         };
         self.read(Concern::Ids(tenant), call).await
     }
@@ -102,7 +102,7 @@ impl Client {
     /// # Errors
     /// [`ReadError`].
     pub async fn lookup(&self, tenant: &str, id: &str) -> Result<Lookup, ReadError<Lookup>> {
-        let call = ReadCall::json(Route::item(tenant, id)?.target, Query::new());
+        let call = ReadCall::json(TenantRoute::item(tenant, id)?.target, QueryPairs::new());
         self.read(Concern::Ids(tenant), call).await
     }
 

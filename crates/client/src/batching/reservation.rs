@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 
 use super::Client;
 use super::queue::Queue;
-use super::types::Entry;
+use super::types::QueuedItem;
 use crate::error::ClientError;
 use crate::reading::{Reading, check_value};
 use crate::spend::{Limit, LimitState, SpendError, SpendRoute};
@@ -215,7 +215,7 @@ impl Drop for Reservation {
             settlement.dimensions = [(RESERVED_DIMENSION.to_owned(), "false".to_owned())].into();
         }
         let _runtime = self.runtime.enter();
-        self.queue.add_at_once(Entry::of_reading(settlement));
+        self.queue.add_at_once(QueuedItem::of_reading(settlement));
     }
 }
 

@@ -8,7 +8,7 @@ use super::Client;
 use super::concern::Concern;
 use super::types::ReadError;
 use crate::error::ClientError;
-use crate::params::Query;
+use crate::params::QueryPairs;
 use crate::read_call::ReadCall;
 use crate::retention::{Horizon, PATH};
 
@@ -25,7 +25,7 @@ impl Client {
     /// # Errors
     /// [`ReadError`].
     pub async fn horizon(&self) -> Result<Option<String>, ReadError<Option<String>>> {
-        let call = ReadCall::json(PATH, Query::new());
+        let call = ReadCall::json(PATH, QueryPairs::new());
         let call = call.and_then(|horizon: Horizon| Ok(horizon.expired_before));
         self.read(Concern::Nothing, call).await
     }

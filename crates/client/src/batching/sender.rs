@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
-use super::delivery::{Action, Outcome, deliver};
+use super::delivery::{Action, DeliveryOutcome, deliver};
 use super::queue::Queue;
 use super::warnings::log;
 
@@ -52,7 +52,7 @@ impl Sender {
     }
 
     /// Runs a round on a runtime of its own. That needs a thread, because runtimes do not nest.
-    fn last_round(&self) -> Result<Outcome, Box<dyn Error + Send + Sync>> {
+    fn last_round(&self) -> Result<DeliveryOutcome, Box<dyn Error + Send + Sync>> {
         let round = || {
             let transport = self.queue.transport.for_another_runtime()?;
             let runtime = Builder::new_current_thread().enable_all().build()?;

@@ -5,7 +5,7 @@
 
 use reqwest::RequestBuilder;
 
-use crate::public::Answer;
+use crate::public::WholeResponse;
 
 /// Maximum length of all tokens with their commas: proxies limit headers and URLs to about 8 KiB.
 const TOKENS_CHARS_MAX: usize = 4_000;
@@ -21,9 +21,9 @@ pub(super) struct Session {
 }
 
 /// The tokens that a write asks to have merged with its own.
-pub(super) struct Held(Vec<String>);
+pub(super) struct SessionTokens(Vec<String>);
 
-impl Held {
+impl SessionTokens {
     pub(super) fn add_to(&self, request: RequestBuilder) -> RequestBuilder {
         if self.0.is_empty() {
             request
@@ -34,14 +34,19 @@ impl Held {
 }
 
 impl Session {
-    pub(super) fn held(&self) -> Held {
+    pub(super) fn held(&self) -> SessionTokens {
         let tokens = self.tokens.iter().filter(|_| !self.needs_strong);
-        Held(tokens.cloned().collect())
+        SessionTokens(tokens.cloned().collect())
     }
 
     /// Records a write's `token`, or the `merged` tokens that replace `held`. Responses to
     /// concurrent writes may arrive in any order.
-    pub(super) fn record(&mut self, held: &Held, token: String, merged: Option<Vec<String>>) {
+    pub(super) fn record(
+        &mut self,
+        held: &SessionTokens,
+        token: String,
+        merged: Option<Vec<String>>,
+    ) {
         let replaced = merged.as_ref().map_or(&[][..], |_| &held.0);
         let fresh = merged.unwrap_or_else(|| vec![token]);
         let stays = |token: &String| !replaced.contains(token) && !fresh.contains(token);
@@ -54,7 +59,7 @@ impl Session {
 
     /// Takes the id in a response. A stranger that refuses the client during an outage must not
     /// inherit its items.
-    pub(super) fn note_service(&mut self, answer: &Answer) {
+    pub(super) fn note_service(&mut self, answer: &WholeResponse) {
         if (answer.status.is_success() || self.service.is_none())
             && let Some(id) = answer.service_id()
         {

@@ -15,7 +15,7 @@ use crate::error::{ClientError, no_answer};
 use crate::post::may_count;
 use crate::public::{PublicClient, endpoint};
 use crate::reading::Reading;
-use crate::spend::{Decision, Limit, SpendError, SpendOutcome, SpendRoute, decode, encode};
+use crate::spend::{Limit, SpendError, SpendOutcome, SpendResponse, SpendRoute, decode, encode};
 
 const UNDELIVERED: &str =
     "not sent, because the tenant's queued readings were not delivered within the deadline";
@@ -111,14 +111,14 @@ impl Client {
         let reading = spend.reading;
         let may_count = attempts.may_count;
         match decided {
-            Ok(Decision::Admitted(admission)) => Ok(SpendOutcome {
+            Ok(SpendResponse::Admitted(admission)) => Ok(SpendOutcome {
                 admitted: true,
                 repeat: admission.repeat,
                 may_count: false,
                 limits: admission.limits,
                 reading,
             }),
-            Ok(Decision::Refused(limits)) => Ok(SpendOutcome {
+            Ok(SpendResponse::Refused(limits)) => Ok(SpendOutcome {
                 admitted: false,
                 repeat: false,
                 may_count,
@@ -147,7 +147,7 @@ impl Attempts<'_> {
         &mut self,
         body: Bytes,
         deadline: Duration,
-    ) -> Result<Decision, ClientError> {
+    ) -> Result<SpendResponse, ClientError> {
         let transport = self.transport;
         let begun = Instant::now();
         let left = || deadline.saturating_sub(begun.elapsed());
@@ -189,7 +189,7 @@ impl Attempts<'_> {
         node: &PublicClient,
         body: Bytes,
         timeout: Duration,
-    ) -> Result<Decision, ClientError> {
+    ) -> Result<SpendResponse, ClientError> {
         let session = &self.transport.session;
         let held = session.lock().held();
         let request = held.add_to(node.http.post(endpoint(&node.base, self.route.path())?));
@@ -202,7 +202,7 @@ impl Attempts<'_> {
         // Unlike for a post, no type of 503 promises that nothing was stored.
         self.may_count |= answer.status.is_server_error() || may_count(&answer);
         let decision = decode(&answer)?;
-        if let Decision::Admitted(admission) = &decision {
+        if let SpendResponse::Admitted(admission) = &decision {
             let token = admission.token.clone();
             let after = admission.after.clone();
             session.lock().record(&held, token, after);

@@ -14,7 +14,7 @@ use percent_encoding::percent_decode_str;
 use ring::digest::{SHA256, digest};
 
 use super::spool_files::{self, Shelf, urls_of};
-use super::types::Entry;
+use super::types::QueuedItem;
 use crate::node_url::NodeUrl;
 
 /// The digits of the hash with which the name of a folder begins.
@@ -81,7 +81,7 @@ impl Spool {
         &self,
         service: Option<&str>,
         shelf: Shelf,
-        entries: &[&Entry],
+        entries: &[&QueuedItem],
     ) -> io::Result<Vec<PathBuf>> {
         let named = service.map(|id| format!("{}.{id}", self.keyless_name));
         let write_in = |parent: &Path| {
@@ -209,9 +209,9 @@ mod tests {
             .revision(2)
             .at(time);
         let entries = [
-            Entry::Item(Item::new("é😀", "1", None)),
-            Entry::Item(Item::new("a", "2", Some(time))),
-            Entry::of_reading(reading),
+            QueuedItem::Item(Item::new("é😀", "1", None)),
+            QueuedItem::Item(Item::new("a", "2", Some(time))),
+            QueuedItem::of_reading(reading),
         ];
         let written =
             open("http://h:1", Some("k")).write(None, Shelf::Waiting, &entries.each_ref());
@@ -245,7 +245,7 @@ mod tests {
             "http://u:secret@h",
             None,
         );
-        let entry = Entry::Item(Item::new("a", "1", None));
+        let entry = QueuedItem::Item(Item::new("a", "1", None));
         let files = spool
             .write(None, Shelf::Waiting, &[&entry])
             .expect("written");

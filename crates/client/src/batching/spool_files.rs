@@ -18,7 +18,7 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::types::{Entry, Item, Kind, Spooled};
+use super::types::{Item, QueuedItem, QueuedKind, Spooled};
 use super::warnings::log;
 
 const VERSION: u64 = 1;
@@ -85,14 +85,19 @@ pub(super) fn remove_if_empty(folder: &Path) {
 }
 
 /// Writes `entries` durably to new files, and returns those.
-pub(super) fn write(folder: &Path, shelf: Shelf, entries: &[&Entry]) -> io::Result<Vec<PathBuf>> {
+pub(super) fn write(
+    folder: &Path,
+    shelf: Shelf,
+    entries: &[&QueuedItem],
+) -> io::Result<Vec<PathBuf>> {
     let kinds = match shelf {
         Shelf::Waiting => WAITING,
         Shelf::Refused => REFUSED,
     };
     let mut files = Vec::new();
     for (kind, has_readings) in kinds.into_iter().zip([false, true]) {
-        let of_kind = (entries.iter()).filter(|it| (it.kind() == Kind::Reading) == has_readings);
+        let of_kind =
+            (entries.iter()).filter(|it| (it.kind() == QueuedKind::Reading) == has_readings);
         let mut records = of_kind.map(|entry| record(entry)).peekable();
         while let Some(mut text) = records.next() {
             while let Some(next) = records.next_if(|_| text.len() < FILE_BYTES_MAX) {
@@ -107,7 +112,7 @@ pub(super) fn write(folder: &Path, shelf: Shelf, entries: &[&Entry]) -> io::Resu
 }
 
 /// Appends `entries` durably to the open file of a kind, so that small files do not pile up.
-pub(super) fn append(folder: &Path, kind: &str, entries: &[&Entry]) -> io::Result<()> {
+pub(super) fn append(folder: &Path, kind: &str, entries: &[&QueuedItem]) -> io::Result<()> {
     let records = String::from_iter(entries.iter().map(|entry| record(entry)));
     if records.is_empty() {
         return Ok(());
@@ -138,8 +143,8 @@ pub(super) fn list(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-pub(super) fn refused_kind(entry: &Entry) -> &'static str {
-    REFUSED[usize::from(entry.kind() == Kind::Reading)]
+pub(super) fn refused_kind(entry: &QueuedItem) -> &'static str {
+    REFUSED[usize::from(entry.kind() == QueuedKind::Reading)]
 }
 
 /// The kind that items get when one more key is refused for them.
@@ -156,7 +161,7 @@ pub(super) fn is_forbidden_to(path: &Path, tag: &str) -> bool {
 pub(super) struct Taken {
     pub folder: PathBuf,
     pub kind: String,
-    pub entries: Vec<Entry>,
+    pub entries: Vec<QueuedItem>,
     /// The number of records that are torn or damaged.
     pub damaged: usize,
     path: PathBuf,
@@ -234,13 +239,13 @@ fn write_whole(path: &Path, text: &str) -> io::Result<()> {
 }
 
 /// The record of an entry: its JSON in ASCII, with numbers as strings, after a checksum.
-fn record(entry: &Entry) -> String {
+fn record(entry: &QueuedItem) -> String {
     let mut fields = json!(entry);
     if let Some(fields) = fields.as_object_mut() {
         for field in fields.values_mut().filter(|field| field.is_number()) {
             *field = field.to_string().into();
         }
-        if entry.kind() == Kind::Reading {
+        if entry.kind() == QueuedKind::Reading {
             fields.entry("dimensions").or_insert(json!({}));
         }
     }
@@ -255,7 +260,7 @@ fn record(entry: &Entry) -> String {
 }
 
 /// Reads a record, unless it is torn or damaged.
-fn entry(line: &[u8]) -> Option<Entry> {
+fn entry(line: &[u8]) -> Option<QueuedItem> {
     #[derive(Deserialize)]
     struct Fields {
         tenant: String,
@@ -267,11 +272,11 @@ fn entry(line: &[u8]) -> Option<Entry> {
     (checksum == format!("{:08x}", crc32fast::hash(json.as_bytes()))).then_some(())?;
     let fields: Fields = serde_json::from_str(json).ok()?;
     let kind = match (fields.values, fields.time) {
-        (Some(_), _) => Kind::Reading,
-        (None, Some(_)) => Kind::Event,
-        (None, None) => Kind::Item,
+        (Some(_), _) => QueuedKind::Reading,
+        (None, Some(_)) => QueuedKind::Event,
+        (None, None) => QueuedKind::Item,
     };
     let json = RawValue::from_string(json.to_owned()).ok()?;
     let item = Item::new(fields.tenant, fields.id, None);
-    Some(Entry::Spooled(Box::new(Spooled { item, kind, json })))
+    Some(QueuedItem::Spooled(Box::new(Spooled { item, kind, json })))
 }

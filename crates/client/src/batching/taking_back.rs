@@ -9,9 +9,9 @@ use serde::Deserialize;
 
 use super::Client;
 use super::delivery::{Action, deliver};
-use super::types::{DeliveryError, Entry, Item};
+use super::types::{DeliveryError, Item, QueuedItem};
 use crate::error::ClientError;
-use crate::route::Route;
+use crate::route::TenantRoute;
 
 /// How long the service may purge for a reopening.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -80,7 +80,7 @@ impl Client {
     ) -> Result<(), DeliveryError> {
         let items = Vec::from_iter(
             ids.into_iter()
-                .map(|id| Entry::Item(Item::new(tenant, id, None))),
+                .map(|id| QueuedItem::Item(Item::new(tenant, id, None))),
         );
         let failures = deliver(&self.queue.transport, action, &items).await;
         let mut failures = failures.into_failures();
@@ -97,7 +97,7 @@ impl Client {
     /// # Errors
     /// [`ClientError`]. After a retryable one the tenant may be erased in part: repeat the call.
     pub async fn erase(&self, tenant: &str) -> Result<(), ClientError> {
-        let route = Route::erase(tenant)?;
+        let route = TenantRoute::erase(tenant)?;
         self.queue.drain().await?;
         let transport = &self.queue.transport;
         let timeout = transport.options.timeout;
@@ -123,7 +123,7 @@ impl Client {
     /// # Errors
     /// [`ClientError`]; always in a cluster.
     pub async fn reopen(&self, tenant: &str) -> Result<bool, ClientError> {
-        let route = Route::reopen(tenant)?;
+        let route = TenantRoute::reopen(tenant)?;
         self.queue.drain().await?;
         let transport = &self.queue.transport;
         let timeout = transport.options.timeout.saturating_add(PURGE_TIMEOUT);

@@ -14,7 +14,7 @@ use super::session::Session;
 use super::types::Options;
 use super::warnings::Warnings;
 use crate::error::{ClientError, no_answer};
-use crate::public::{Answer, PublicClient, endpoint};
+use crate::public::{PublicClient, WholeResponse, endpoint};
 use crate::retries::{Coordinators, Retries};
 
 pub(super) struct Transport {
@@ -116,7 +116,7 @@ impl Transport {
         may_count: &mut bool,
         path: &str,
         build: impl Fn(&reqwest::Client, Url) -> RequestBuilder,
-    ) -> Result<(T, Answer), ClientError> {
+    ) -> Result<(T, WholeResponse), ClientError> {
         let mut retries = self.retries();
         let mut delay = retries.choose(Instant::now())?;
         loop {

@@ -173,7 +173,7 @@ impl fmt::Display for Conflict {
 
 /// What an entry is, in reverse order of delivery. Each kind has its own endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum QueuedKind {
     Reading,
     Event,
     Item,
@@ -183,13 +183,13 @@ pub(super) enum Kind {
 #[derive(Clone)]
 pub(super) struct Spooled {
     pub item: Item,
-    pub kind: Kind,
+    pub kind: QueuedKind,
     pub json: Box<RawValue>,
 }
 
 /// A queued item, event or reading.
 #[derive(Clone)]
-pub(super) enum Entry {
+pub(super) enum QueuedItem {
     Item(Item),
     Reading {
         reading: Box<Reading>,
@@ -199,7 +199,7 @@ pub(super) enum Entry {
     Spooled(Box<Spooled>),
 }
 
-impl Serialize for Entry {
+impl Serialize for QueuedItem {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Item(item) => item.serialize(serializer),
@@ -209,7 +209,7 @@ impl Serialize for Entry {
     }
 }
 
-impl Entry {
+impl QueuedItem {
     pub(super) fn of_reading(reading: Reading) -> Self {
         let reading = Box::new(reading);
         let is_retry = false;
@@ -236,11 +236,11 @@ impl Entry {
         }
     }
 
-    pub(super) fn kind(&self) -> Kind {
+    pub(super) fn kind(&self) -> QueuedKind {
         match self {
-            Self::Item(Item { time: None, .. }) => Kind::Item,
-            Self::Item(_) => Kind::Event,
-            Self::Reading { .. } => Kind::Reading,
+            Self::Item(Item { time: None, .. }) => QueuedKind::Item,
+            Self::Item(_) => QueuedKind::Event,
+            Self::Reading { .. } => QueuedKind::Reading,
             Self::Spooled(spooled) => spooled.kind,
         }
     }

@@ -8,6 +8,6 @@ mod service;
 mod words;
 
 pub use crate::paging::Page;
-pub use pages::{List, MeterList, PageSize, Pages, ReadingList};
+pub use pages::{ListPages, MeterList, PageSize, PagedList, ReadingList};
 pub use service::{Retry, RetryLimits, ServiceClient};
 pub use words::{first_names, remedy};

@@ -16,7 +16,7 @@ use crate::paging::{NextPage, Page};
 const PAGE_DIVISOR: usize = 10;
 
 /// A read that has pages.
-pub trait List {
+pub trait PagedList {
     /// The answer to one request.
     type Page: Page;
 
@@ -64,7 +64,7 @@ impl PageSize {
 }
 
 /// The pages of a list.
-pub struct Pages<'a, L> {
+pub struct ListPages<'a, L> {
     service: &'a ServiceClient,
     /// What is read. A caller may pin its period between pages.
     pub list: L,
@@ -75,8 +75,8 @@ pub struct Pages<'a, L> {
 
 impl ServiceClient {
     /// Begins to read `list`.
-    pub fn pages<L: List>(&self, list: L, size: PageSize) -> Pages<'_, L> {
-        Pages {
+    pub fn pages<L: PagedList>(&self, list: L, size: PageSize) -> ListPages<'_, L> {
+        ListPages {
             service: self,
             list,
             size,
@@ -86,7 +86,7 @@ impl ServiceClient {
     }
 }
 
-impl<L: List> Pages<'_, L> {
+impl<L: PagedList> ListPages<'_, L> {
     /// Returns the next page, which may be empty, or `None` after the last.
     ///
     /// # Errors
@@ -137,7 +137,7 @@ impl<L: List> Pages<'_, L> {
     }
 }
 
-impl List for TenantsParams {
+impl PagedList for TenantsParams {
     type Page = TenantsPage;
 
     async fn read(
@@ -159,7 +159,7 @@ pub struct MeterList {
     pub params: MeterParams,
 }
 
-impl List for MeterList {
+impl PagedList for MeterList {
     type Page = MeterPage;
 
     async fn read(
@@ -186,7 +186,7 @@ impl ReadingList {
     pub const PAGE_SIZE: PageSize = PageSize::fixed(10_000);
 }
 
-impl List for ReadingList {
+impl PagedList for ReadingList {
     type Page = ReadingsPage;
 
     async fn read(

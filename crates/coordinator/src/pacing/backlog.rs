@@ -61,7 +61,7 @@ pub(super) struct Milestone<P> {
 
 /// What the counters that a spend needs have made of a milestone, from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Progress {
+pub(super) enum MilestoneProgress {
     /// No majority is applying batches, so waiting would help nobody.
     Stalled,
     /// A majority is on its way to the milestone.
@@ -72,7 +72,7 @@ pub(super) enum Progress {
 
 /// The posts between the coordinator and the counters. `P` is a point in the log, and `W` wakes a
 /// post. The byte counts are totals since the start.
-pub(super) struct Backlog<P, W> {
+pub(super) struct PostBacklog<P, W> {
     passed_bytes: u64,
     appended_bytes: u64,
     applied_bytes: u64,
@@ -83,7 +83,7 @@ pub(super) struct Backlog<P, W> {
     arrivals: u64,
 }
 
-impl<P: Clone, W> Backlog<P, W> {
+impl<P: Clone, W> PostBacklog<P, W> {
     pub(super) fn new() -> Self {
         Self {
             passed_bytes: 0,
@@ -155,13 +155,17 @@ impl<P: Clone, W> Backlog<P, W> {
     }
 
     /// Notes the counters' progress towards `milestone`. Returns the wakers of the posts that pass.
-    pub(super) fn note_progress(&mut self, milestone: &Milestone<P>, progress: Progress) -> Vec<W> {
-        if progress == Progress::Applied {
+    pub(super) fn note_progress(
+        &mut self,
+        milestone: &Milestone<P>,
+        progress: MilestoneProgress,
+    ) -> Vec<W> {
+        if progress == MilestoneProgress::Applied {
             self.applied_bytes = milestone.bytes;
             self.milestones
                 .retain(|later| later.bytes > milestone.bytes);
         }
-        self.set_stalled(progress == Progress::Stalled)
+        self.set_stalled(progress == MilestoneProgress::Stalled)
     }
 
     /// Sets whether pacing is suspended. Returns the wakers of the posts that pass.
@@ -195,7 +199,7 @@ mod tests {
 
     #[test]
     fn posts_pass_as_they_are_due_until_the_window_is_full() {
-        let mut backlog = Backlog::new();
+        let mut backlog = PostBacklog::new();
         let now = Instant::now();
         backlog.pass(WINDOW_BYTES);
         assert!(backlog.note_appended(WINDOW_BYTES, || ()));
@@ -205,14 +209,14 @@ mod tests {
         backlog.hold(1, Priority::Normal, after(1), "short");
         let milestone = backlog.next_milestone().expect("a milestone");
         let mut note = |progress| backlog.note_progress(&milestone, progress);
-        assert!(note(Progress::Behind).is_empty());
-        assert_eq!(note(Progress::Applied), ["short", "first large"]);
+        assert!(note(MilestoneProgress::Behind).is_empty());
+        assert_eq!(note(MilestoneProgress::Applied), ["short", "first large"]);
         assert_eq!(backlog.set_stalled(true), ["second large"]);
     }
 
     #[test]
     fn priority_orders_posts_before_their_due_time_does() {
-        let mut backlog = Backlog::<(), _>::new();
+        let mut backlog = PostBacklog::<(), _>::new();
         let now = Instant::now();
         let after_days = |days: u64| now + Duration::from_secs(days * 86_400);
         backlog.hold(1, Priority::Normal, now, "normal");
@@ -227,11 +231,15 @@ mod tests {
         Arrive(u64),
         GiveUp,
         Append,
-        Report(Progress),
+        Report(MilestoneProgress),
     }
 
     fn step() -> impl Strategy<Value = Step> {
-        let progress = [Progress::Stalled, Progress::Behind, Progress::Applied];
+        let progress = [
+            MilestoneProgress::Stalled,
+            MilestoneProgress::Behind,
+            MilestoneProgress::Applied,
+        ];
         prop_oneof![
             3 => (1..2 * WINDOW_BYTES).prop_map(Step::Arrive),
             3 => (1..WINDOW_BYTES / 8).prop_map(Step::Arrive),
@@ -245,7 +253,7 @@ mod tests {
         /// Otherwise a post would wait for its whole deadline in front of idle counters.
         #[test]
         fn whoever_waits_has_something_to_wait_for(steps in prop::collection::vec(step(), 0..300)) {
-            let mut backlog = Backlog::new();
+            let mut backlog = PostBacklog::new();
             let mut keys = Vec::new();
             let mut appending = VecDeque::new();
             for step in steps {

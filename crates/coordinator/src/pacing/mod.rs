@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::Coordinator;
 use crate::write::batcher::gathered_bytes;
-use backlog::{Backlog, Priority, Progress, WaitKey};
+use backlog::{MilestoneProgress, PostBacklog, Priority, WaitKey};
 use headcount_model::{GroupedItems, TenantItems, item_count};
 use headcount_replication::Sequence;
 use headcount_runtime::supervisor::{Ended, Task};
@@ -45,7 +45,7 @@ pub(crate) struct Pacer {
 /// The posts that share a window.
 struct Lane {
     parts: Arc<[Coordinator]>,
-    backlog: Mutex<Backlog<LogEnd, oneshot::Sender<()>>>,
+    backlog: Mutex<PostBacklog<LogEnd, oneshot::Sender<()>>>,
     new_milestone: Notify,
     /// Starts the task that probes, when the first milestone is reached.
     start_probing: Once,
@@ -74,7 +74,7 @@ impl Pacer {
         let lane = || {
             Arc::new(Lane {
                 parts: Arc::clone(parts),
-                backlog: Mutex::new(Backlog::new()),
+                backlog: Mutex::new(PostBacklog::new()),
                 new_milestone: Notify::new(),
                 start_probing: Once::new(),
                 wait_seconds: metrics::histogram!(telemetry::PACING_SECONDS),
@@ -225,12 +225,12 @@ impl Lane {
             let probes = each.map(|((part, &sequence), commits)| probe(part, sequence, commits));
             // A spend needs every partition.
             let worst = join_all(probes).await.into_iter().min();
-            let progress = worst.unwrap_or(Progress::Stalled);
+            let progress = worst.unwrap_or(MilestoneProgress::Stalled);
             wake(self.backlog.lock().note_progress(&milestone, progress));
-            if progress == Progress::Stalled {
+            if progress == MilestoneProgress::Stalled {
                 tracing::debug!("posts are not paced, because no majority applies batches");
             }
-            if progress != Progress::Applied {
+            if progress != MilestoneProgress::Applied {
                 // Counters that are down refuse at once.
                 sleep_until(began + PROBE_WAIT).await;
             }

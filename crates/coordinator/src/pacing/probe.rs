@@ -11,7 +11,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout};
 
-use super::backlog::Progress;
+use super::backlog::MilestoneProgress;
 use crate::Coordinator;
 use crate::membership::member::Member;
 use headcount_replication::{Requirement, Sequence};
@@ -38,9 +38,9 @@ pub(super) struct LastCommits {
 
 impl LastCommits {
     /// Judges one counter by its answer.
-    fn progress(&mut self, name: &str, coverage: &Coverage, now: Instant) -> Progress {
+    fn progress(&mut self, name: &str, coverage: &Coverage, now: Instant) -> MilestoneProgress {
         if coverage.has_batches {
-            return Progress::Applied;
+            return MilestoneProgress::Applied;
         }
         // A probe ends with a majority, so a counter's first answer may come much later.
         let first = (coverage.revision(), *self.behind_since.get_or_insert(now));
@@ -50,9 +50,9 @@ impl LastCommits {
         }
         let is_whole = coverage.loss.is_none() && !coverage.covered.has_holes();
         if is_whole && now - *since < COMMIT_GAP_MAX {
-            Progress::Behind
+            MilestoneProgress::Behind
         } else {
-            Progress::Stalled
+            MilestoneProgress::Stalled
         }
     }
 }
@@ -63,7 +63,7 @@ pub(super) async fn probe(
     part: &Coordinator,
     sequence: Sequence,
     commits: &mut LastCommits,
-) -> Progress {
+) -> MilestoneProgress {
     let members = part.inner.members.member_set();
     let others = part.inner.members.neighbours.lock().named();
     let consuming = members.iter().filter(|member| !member.is_halted());
@@ -76,18 +76,18 @@ pub(super) async fn probe(
             continue;
         };
         let progress = commits.progress(name, &coverage, Instant::now());
-        applied.extend((progress == Progress::Applied).then_some(name));
-        working.extend((progress != Progress::Stalled).then_some(name));
+        applied.extend((progress == MilestoneProgress::Applied).then_some(name));
+        working.extend((progress != MilestoneProgress::Stalled).then_some(name));
         if members.has_majority(&applied, &others) {
             // The counters may now be idle for long, which is no stall.
             *commits = LastCommits::default();
-            return Progress::Applied;
+            return MilestoneProgress::Applied;
         }
         if members.has_majority(&working, &others) {
-            return Progress::Behind;
+            return MilestoneProgress::Behind;
         }
     }
-    Progress::Stalled
+    MilestoneProgress::Stalled
 }
 
 async fn coverage(part: &Coordinator, member: &Member, sequence: Sequence) -> Option<Coverage> {

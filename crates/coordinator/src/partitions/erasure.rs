@@ -13,7 +13,7 @@ use thiserror::Error;
 
 use super::PartitionedCoordinator;
 use crate::membership::erased::KnownErased;
-use crate::{Receipt, WriteError};
+use crate::{WriteError, WriteReceipt};
 use headcount_model::{
     ERASED_TENANTS_MAX, ErasedTenants, Partition, PurgeProgress, TenantItems, TenantName,
 };
@@ -135,7 +135,7 @@ impl PartitionedCoordinator {
     ///
     /// # Errors
     /// [`EraseError::Write`], [`EraseError::TooMany`] or [`EraseError::Reopening`].
-    pub async fn erase(&self, tenant: &TenantName) -> Result<Receipt, EraseError> {
+    pub async fn erase(&self, tenant: &TenantName) -> Result<WriteReceipt, EraseError> {
         // A cluster never reopens names: there, the lock only means that an erasure is being
         // completed.
         if self.is_alone() && self.erased.reopening.lock().contains(tenant) {
@@ -162,7 +162,7 @@ impl PartitionedCoordinator {
         Ok(())
     }
 
-    async fn write_mark(&self, tenant: &TenantName) -> Result<Receipt, WriteError> {
+    async fn write_mark(&self, tenant: &TenantName) -> Result<WriteReceipt, WriteError> {
         let mark = TenantItems::mark(tenant, self.partitioning);
         self.write_at_once(vec![mark].into()).await
     }

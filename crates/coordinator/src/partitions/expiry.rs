@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::PartitionedCoordinator;
-use crate::{Coordinator, Read, ReadError, ReadOptions, Receipt, WriteError};
+use crate::{Coordinator, Read, ReadError, ReadOptions, WriteError, WriteReceipt};
 use headcount_model::{Horizon, MeterQuestion, TenantItems};
 use headcount_rpc::{ListedQuery, MeterQuery, ReadRequirement};
 
@@ -44,7 +44,7 @@ impl PartitionedCoordinator {
     ///
     /// # Errors
     /// Unless the error is a rejection, some partitions may have the horizon.
-    pub async fn expire(&self, horizon: Horizon) -> Result<Receipt, WriteError> {
+    pub async fn expire(&self, horizon: Horizon) -> Result<WriteReceipt, WriteError> {
         // `Horizon::NONE` has no key that a counter could decode.
         let keys = (!horizon.is_none()).then(|| TenantItems::horizon(horizon, self.partitioning));
         self.write_at_once(Vec::from_iter(keys).into()).await

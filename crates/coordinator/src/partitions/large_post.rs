@@ -15,7 +15,7 @@ use crate::pacing::Pacer;
 use crate::pacing::backlog::WAIT_MAX;
 use crate::write::admission::Submitter;
 use crate::write::batcher::gathered_bytes;
-use crate::{Receipt, WriteError};
+use crate::{WriteError, WriteReceipt};
 use headcount_model::{GroupKind, GroupedItems, Partition, item_count};
 use headcount_runtime::workers::off_workers_if;
 
@@ -34,7 +34,7 @@ impl PartitionedCoordinator {
         items: GroupedItems,
         timeout: Duration,
         pacer: Option<&Pacer>,
-    ) -> Result<Receipt, WriteError> {
+    ) -> Result<WriteReceipt, WriteError> {
         let is_long = item_count(&items) > SHORT_ITEMS_MAX;
         let parts = off_workers_if(is_long, || self.admit_in_parts(submitter, items));
         let mut parts = parts.inspect_err(count_rejected)?.into_iter();
@@ -109,9 +109,9 @@ impl PartitionedCoordinator {
 
 /// The outcome of a post so far, from the receipt of its `earlier` parts and the `next` outcome.
 fn joined(
-    earlier: Option<Receipt>,
-    next: Result<Receipt, WriteError>,
-) -> Result<Receipt, WriteError> {
+    earlier: Option<WriteReceipt>,
+    next: Result<WriteReceipt, WriteError>,
+) -> Result<WriteReceipt, WriteError> {
     match (earlier, next) {
         (None, first) => first,
         (Some(_), Err(error)) if error.is_rejection() => {

@@ -25,13 +25,13 @@ use parking_lot::Mutex;
 
 use crate::membership::erased::KnownErased;
 use crate::pacing::Pacer;
-use crate::read::shares::Shares;
+use crate::read::shares::ReadShares;
 use crate::write::admission::Admission;
 use crate::{AdmissionLimits, Coordinator, CounterInfo, Fatal, LogState};
 use headcount_model::{Partition, Partitioning};
 use headcount_runtime::supervisor::UnaskedEnd;
 use headcount_telemetry as telemetry;
-use shared_counts::Rounds;
+use shared_counts::CountRounds;
 
 /// The coordinators of all partitions; cheap to clone.
 #[derive(Clone)]
@@ -42,8 +42,8 @@ pub struct PartitionedCoordinator {
     /// Counts each post that waits to become durable once, however many partitions it touches.
     overall: Arc<Mutex<Admission>>,
     /// Coalesces concurrent count reads into shared queries.
-    rounds: Arc<Rounds>,
-    pub(crate) shares: Arc<Shares>,
+    rounds: Arc<CountRounds>,
+    pub(crate) shares: Arc<ReadShares>,
     erased: Arc<KnownErased>,
     /// `None` on a single node.
     pacer: Option<Pacer>,
@@ -100,7 +100,7 @@ impl PartitionedCoordinator {
             erased: share_erased(&parts),
             pacer: Pacer::of(&parts),
             parts,
-            rounds: Arc::new(Rounds::new()),
+            rounds: Arc::new(CountRounds::new()),
             shares: Arc::default(),
         }
     }

@@ -37,7 +37,7 @@ const FOLLOWERS_MAX: usize = 512;
 type Outcome = Result<Read<Counts>, ReadError>;
 
 /// Groups concurrent count reads into rounds.
-pub(super) struct Rounds {
+pub(super) struct CountRounds {
     gathering: Mutex<Gathering>,
     /// Held by the round that is under way.
     turn: Semaphore,
@@ -68,7 +68,7 @@ enum Role<'a> {
 
 /// The leader's handle of a round. Dropping it before the round starts cancels the round.
 struct Lead<'a> {
-    rounds: &'a Rounds,
+    rounds: &'a CountRounds,
     number: u64,
 }
 
@@ -89,7 +89,7 @@ impl Drop for Lead<'_> {
     }
 }
 
-impl Rounds {
+impl CountRounds {
     pub(super) fn new() -> Self {
         Self {
             gathering: Mutex::default(),
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn only_so_many_reads_follow_others() {
-        let rounds = Rounds::new();
+        let rounds = CountRounds::new();
         let tenants = [TenantName::new("t").expect("valid")];
         let options = ReadOptions::new(Consistency::Session, Duration::ZERO);
         // The second pass checks that finished reads release their permits.

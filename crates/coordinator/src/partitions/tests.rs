@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::read;
 use super::write::combined;
-use crate::{Read, ReadError, Receipt, WriteError};
+use crate::{Read, ReadError, WriteError, WriteReceipt};
 use headcount_model::{Partition, TenantName, TenantRange};
 use headcount_replication::{Epoch, Token};
 use headcount_rpc::{Counts, CountsQuery, ListQuery, Listing, Query};
@@ -16,18 +16,18 @@ use headcount_rpc::{Counts, CountsQuery, ListQuery, Listing, Query};
 const EPOCH: Epoch = Epoch(0xab00);
 
 /// What the coordinator of a partition answers to a post.
-fn receipt(partition: u16, sequence: u64, new: Option<u64>) -> Result<Receipt, WriteError> {
+fn receipt(partition: u16, sequence: u64, new: Option<u64>) -> Result<WriteReceipt, WriteError> {
     let epoch = EPOCH.in_partition(Partition(partition));
     let sequences = [(Partition(0), sequence)].into();
     let token = Token { epoch, sequences };
-    Ok(Receipt {
+    Ok(WriteReceipt {
         token,
         new,
         misses: Vec::new(),
     })
 }
 
-fn outcome(parts: &[Result<Receipt, WriteError>]) -> Result<Receipt, WriteError> {
+fn outcome(parts: &[Result<WriteReceipt, WriteError>]) -> Result<WriteReceipt, WriteError> {
     let numbered = (0..).map(Partition).zip(parts.iter().cloned());
     combined(EPOCH, numbered.collect())
 }

@@ -12,7 +12,7 @@ use super::PartitionedCoordinator;
 use crate::pacing::backlog::Priority;
 use crate::pacing::{Paced, Pacer};
 use crate::write::admission::{Submitter, Ticket};
-use crate::{Receipt, Sender, WriteError};
+use crate::{Sender, WriteError, WriteReceipt};
 use headcount_model::{GroupedItems, Partition, item_count};
 use headcount_replication::{Epoch, Token, TokenEntries};
 use headcount_telemetry as telemetry;
@@ -41,7 +41,10 @@ impl PartitionedCoordinator {
     /// # Errors
     /// [`WriteError`] distinguishes a rejection, after which none of the items is counted, from an
     /// unknown outcome.
-    pub fn write(&self, items: GroupedItems) -> impl Future<Output = Result<Receipt, WriteError>> {
+    pub fn write(
+        &self,
+        items: GroupedItems,
+    ) -> impl Future<Output = Result<WriteReceipt, WriteError>> {
         self.write_within(
             Submitter::Unknown,
             items,
@@ -59,13 +62,16 @@ impl PartitionedCoordinator {
         &self,
         sender: Sender,
         items: GroupedItems,
-    ) -> impl Future<Output = Result<Receipt, WriteError>> {
+    ) -> impl Future<Output = Result<WriteReceipt, WriteError>> {
         let submitter = Submitter::Request(sender);
         self.write_within(submitter, items, self.accept_timeout(), self.pacer.as_ref())
     }
 
     /// Like [`Self::write`], without pacing.
-    pub(crate) async fn write_at_once(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
+    pub(crate) async fn write_at_once(
+        &self,
+        items: GroupedItems,
+    ) -> Result<WriteReceipt, WriteError> {
         self.write_within(Submitter::Unknown, items, self.accept_timeout(), None)
             .await
     }
@@ -84,7 +90,7 @@ impl PartitionedCoordinator {
         &self,
         sender: Option<Sender>,
         items: GroupedItems,
-    ) -> impl Future<Output = Result<Receipt, WriteError>> {
+    ) -> impl Future<Output = Result<WriteReceipt, WriteError>> {
         let submitter = sender.map_or(Submitter::Unknown, Submitter::Turn);
         self.write_within(submitter, items, Duration::MAX, None)
     }
@@ -95,7 +101,7 @@ impl PartitionedCoordinator {
         items: GroupedItems,
         timeout: Duration,
         pacer: Option<&Pacer>,
-    ) -> Result<Receipt, WriteError> {
+    ) -> Result<WriteReceipt, WriteError> {
         // Boxed, because these futures would enlarge the future of every post.
         if item_count(&items) > WHOLE_ITEMS_MAX {
             return Box::pin(self.write_large(submitter, items, timeout, pacer)).await;
@@ -117,7 +123,7 @@ impl PartitionedCoordinator {
         admitted: Vec<AdmittedShare>,
         mut paced: Paced<'_>,
         timeout: Duration,
-    ) -> Result<Receipt, WriteError> {
+    ) -> Result<WriteReceipt, WriteError> {
         let may_hold = may_hold(&admitted);
         if (admitted.iter()).any(|share| share.ticket.is_of_minor_sender()) {
             paced.priority = Priority::First;
@@ -153,7 +159,7 @@ impl PartitionedCoordinator {
         &self,
         admitted: Vec<AdmittedShare>,
         timeout: Duration,
-    ) -> Result<Receipt, WriteError> {
+    ) -> Result<WriteReceipt, WriteError> {
         let written = admitted.into_iter().map(async |share| {
             let writer = &self.part(share.partition).inner.writer;
             let written = writer.write_admitted(share.items, Ok(share.ticket), timeout);
@@ -177,8 +183,8 @@ pub(super) fn count_rejected(error: &WriteError) {
 /// Combines the per-partition outcomes of a post, given in partition order.
 pub(super) fn combined(
     epoch: Epoch,
-    written: Vec<(Partition, Result<Receipt, WriteError>)>,
-) -> Result<Receipt, WriteError> {
+    written: Vec<(Partition, Result<WriteReceipt, WriteError>)>,
+) -> Result<WriteReceipt, WriteError> {
     let all = written.len();
     let mut rejected = Vec::new();
     let mut sequences = TokenEntries::new();
@@ -197,7 +203,7 @@ pub(super) fn combined(
         }
     }
     match rejected.pop() {
-        None => Ok(Receipt {
+        None => Ok(WriteReceipt {
             token: Token { epoch, sequences },
             new,
             misses,

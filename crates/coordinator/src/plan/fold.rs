@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 
 use super::planner::PlanError;
 use headcount_model::{
-    Aggregate, Cell, Decimal, METER_CELLS_MAX, METER_GROUPS_MAX, MeterPage, MeterPageQuery,
-    TenantCells, TenantName, ValueSet,
+    Aggregate, BucketAggregate, Decimal, METER_CELLS_MAX, METER_GROUPS_MAX, MeterPage,
+    MeterPageQuery, TenantCells, TenantName, ValueSet,
 };
 
 /// Accumulates consecutive pages of one query.
@@ -38,7 +38,7 @@ pub(super) trait Fold {
 struct Ranking<K> {
     aggregate: Aggregate,
     top: usize,
-    rows: BTreeMap<(Reverse<Option<Decimal>>, K), Vec<Cell>>,
+    rows: BTreeMap<(Reverse<Option<Decimal>>, K), Vec<BucketAggregate>>,
 }
 
 impl<K: Ord> Ranking<K> {
@@ -51,7 +51,7 @@ impl<K: Ord> Ranking<K> {
     }
 
     /// Copies the row if it is among the greatest so far.
-    fn offer<Q: Ord + ToOwned<Owned = K> + ?Sized>(&mut self, key: &Q, cells: &[Cell])
+    fn offer<Q: Ord + ToOwned<Owned = K> + ?Sized>(&mut self, key: &Q, cells: &[BucketAggregate])
     where
         K: Borrow<Q>,
     {
@@ -65,14 +65,14 @@ impl<K: Ord> Ranking<K> {
         self.rows.insert((total, key.to_owned()), cells.to_vec());
     }
 
-    fn into_rows(self) -> impl Iterator<Item = (K, Vec<Cell>)> {
+    fn into_rows(self) -> impl Iterator<Item = (K, Vec<BucketAggregate>)> {
         self.rows.into_iter().map(|((_, key), cells)| (key, cells))
     }
 }
 
 /// Ranks the groups of one tenant. The output is `None` if the tenant lacks the meter.
 pub(super) struct TopGroups {
-    buckets: Option<Vec<Cell>>,
+    buckets: Option<Vec<BucketAggregate>>,
     ranking: Ranking<String>,
 }
 
@@ -131,7 +131,7 @@ impl TopTenants {
 }
 
 impl Fold for TopTenants {
-    type Output = Vec<(TenantName, Vec<Cell>)>;
+    type Output = Vec<(TenantName, Vec<BucketAggregate>)>;
 
     fn rows_max(&self) -> usize {
         self.ranking.top
@@ -152,15 +152,15 @@ impl Fold for TopTenants {
 }
 
 /// Adds up the sums or counts of all tenants, and optionally ranks the groups.
-pub(super) struct Total {
+pub(super) struct TotalFold {
     aggregate: Aggregate,
     is_grouped: bool,
     top: Option<usize>,
-    buckets: Vec<Cell>,
-    groups: BTreeMap<String, Vec<Cell>>,
+    buckets: Vec<BucketAggregate>,
+    groups: BTreeMap<String, Vec<BucketAggregate>>,
 }
 
-impl Total {
+impl TotalFold {
     pub(super) fn new(asked: &MeterPageQuery, top: Option<usize>) -> Self {
         Self {
             aggregate: asked.aggregate,
@@ -172,7 +172,7 @@ impl Total {
     }
 }
 
-impl Fold for Total {
+impl Fold for TotalFold {
     type Output = TenantCells;
 
     fn rows_max(&self) -> usize {
@@ -186,7 +186,7 @@ impl Fold for Total {
     fn add(&mut self, page: MeterPage) -> Result<(), PlanError> {
         let aggregate = self.aggregate;
         let groups_max = self.rows_max();
-        let add = |sums: &mut [Cell], cells: &[Cell]| {
+        let add = |sums: &mut [BucketAggregate], cells: &[BucketAggregate]| {
             for (sum, cell) in sums.iter_mut().zip(cells) {
                 *sum = aggregate.merge(*sum, *cell);
             }
@@ -254,7 +254,7 @@ mod tests {
         }
     }
 
-    fn cells(amount: Option<i64>) -> Vec<Cell> {
+    fn cells(amount: Option<i64>) -> Vec<BucketAggregate> {
         vec![amount.map(|amount| (0, amount.into()))]
     }
 
@@ -312,7 +312,7 @@ mod tests {
                 *groups.entry(group).or_insert(0_i64) += amount;
             }
             let rows: Vec<_> = amounts.into_iter().collect();
-            let fold = Total::new(&query(Aggregate::Sum, &["user"]), top);
+            let fold = TotalFold::new(&query(Aggregate::Sum, &["user"]), top);
             let total = fold_rows(fold, &rows, size, |page, ((tenant, group), amount)| {
                 let groups = &mut entry(page, tenant, Some(tenants[tenant])).groups;
                 groups.push(group, cells(Some(*amount)));

@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 
 use tokio::time::timeout;
 
-use super::fold::{Fold, TopGroups, TopTenants, Total};
+use super::fold::{Fold, TopGroups, TopTenants, TotalFold};
 use super::planner::{PlanError, Planner, Reserved};
 use super::runs::PAGE_TENANTS_MAX;
 use crate::{Read, ReadOptions};
 use headcount_model::{
-    Cell, Decimal, METER_GROUPS_MAX, MeterPageQuery, TenantCells, TenantName, TenantSpan,
+    BucketAggregate, Decimal, METER_GROUPS_MAX, MeterPageQuery, TenantCells, TenantName, TenantSpan,
 };
 use headcount_rpc::SCAN_TIME_MAX;
 use headcount_rpc::sizes::is_long;
@@ -42,7 +42,7 @@ impl Planner<'_> {
         top: usize,
         least: Option<Decimal>,
         options: ReadOptions,
-    ) -> Result<Reserved<Vec<(TenantName, Vec<Cell>)>>, PlanError> {
+    ) -> Result<Reserved<Vec<(TenantName, Vec<BucketAggregate>)>>, PlanError> {
         self.fold(asked, TopTenants::new(asked, top, least), options)
             .await
     }
@@ -57,7 +57,7 @@ impl Planner<'_> {
         top: Option<usize>,
         options: ReadOptions,
     ) -> Result<Reserved<TenantCells>, PlanError> {
-        self.fold(asked, Total::new(asked, top), options).await
+        self.fold(asked, TotalFold::new(asked, top), options).await
     }
 
     /// Folds all pages of `asked`. The pages are as large as memory allows, whatever its limits.

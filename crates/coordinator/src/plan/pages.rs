@@ -11,11 +11,11 @@
 //! partition sends one tenant's counts instead of its values, so the small attempt suffices.
 
 use super::planner::{PlanError, Planner, Reserved, UNRESERVED_BYTES_MAX};
-use crate::read::shares::{Lane, MemoryPermit, SHARE_BYTES_MAX};
+use crate::read::shares::{MemoryPermit, PermitLane, SHARE_BYTES_MAX};
 use crate::{ReadError, ReadOptions};
 use headcount_model::{
-    Cell, DIMENSION_BYTES_MAX, DISTINCT_PAIRS_SMALL, DistinctOf, Horizon, ListOf, MeterAnswer,
-    MeterPageQuery, MeterQuestion, PageEnd, TenantName, TenantSpan, VERSION_BYTES_MAX,
+    BucketAggregate, DIMENSION_BYTES_MAX, DISTINCT_PAIRS_SMALL, DistinctOf, Horizon, ListOf,
+    MeterAnswer, MeterPageQuery, MeterQuestion, PageEnd, TenantName, TenantSpan, VERSION_BYTES_MAX,
 };
 use headcount_rpc::sizes::is_long;
 use headcount_runtime::workers::off_workers_if;
@@ -29,7 +29,7 @@ const MEMBER_BYTES: usize = 54;
 
 /// Upper bounds on the memory of a tenant and of a group, in bytes.
 fn row_bytes(asked: &MeterPageQuery) -> (usize, usize) {
-    let row = ROW_BYTES + asked.period.buckets() * size_of::<Cell>();
+    let row = ROW_BYTES + asked.period.buckets() * size_of::<BucketAggregate>();
     let key = asked.by.len() * (DIMENSION_BYTES_MAX + size_of::<String>());
     (row, row + key)
 }
@@ -203,7 +203,8 @@ impl Planner<'_> {
         let (_, group) = row_bytes(asked);
         let query = self.query(asked.clone().into());
         let bytes = rows * group * FURTHER_COPIES;
-        self.reserve(&query, Lane::FoldMemory, bytes, options).await
+        self.reserve(&query, PermitLane::FoldMemory, bytes, options)
+            .await
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::read::shares::{Lane, MemoryPermit};
+use crate::read::shares::{MemoryPermit, PermitLane};
 use crate::{Consistency, PartitionedCoordinator, Read, ReadError, ReadOptions};
 use headcount_model::{MeterAnswer, MeterPageQuery, MeterQuestion, PageEnd, TenantName};
 use headcount_rpc::{MeterQuery, Share};
@@ -75,15 +75,15 @@ impl<T> Reserved<T> {
     }
 }
 
-fn lane_of(question: &MeterQuestion) -> Lane {
+fn lane_of(question: &MeterQuestion) -> PermitLane {
     let scans = |page: &MeterPageQuery| {
         !page.aggregate.adds() || !page.by.is_empty() || !page.filter.is_empty()
     };
     match question {
-        MeterQuestion::Totals(_) => Lane::Turns,
-        MeterQuestion::List(_) => Lane::Scans,
-        _ if question.page().is_some_and(scans) => Lane::Scans,
-        _ => Lane::Totals,
+        MeterQuestion::Totals(_) => PermitLane::Turns,
+        MeterQuestion::List(_) => PermitLane::Scans,
+        _ if question.page().is_some_and(scans) => PermitLane::Scans,
+        _ => PermitLane::Totals,
     }
 }
 
@@ -120,7 +120,7 @@ impl<'a> Planner<'a> {
     ) -> Result<Reserved<MeterAnswer>, ReadError> {
         let query = self.query(question);
         let _turn = self.admit(&query, &mut options).await?;
-        let memory = self.reserve(&query, Lane::Memory, bytes, &mut options);
+        let memory = self.reserve(&query, PermitLane::Memory, bytes, &mut options);
         let memory = memory.await?;
         let read = self.read(&query, &options).await?;
         Ok(Reserved::new(read, memory))
@@ -182,7 +182,7 @@ impl<'a> Planner<'a> {
     pub(super) async fn reserve(
         self,
         query: &MeterQuery,
-        lane: Lane,
+        lane: PermitLane,
         bytes: usize,
         options: &mut ReadOptions,
     ) -> Result<Option<MemoryPermit>, ReadError> {
@@ -203,7 +203,7 @@ impl PartitionedCoordinator {
     pub async fn admit_read(
         &self,
         share: Share,
-        lane: Lane,
+        lane: PermitLane,
         options: &mut ReadOptions,
     ) -> Result<OwnedSemaphorePermit, ReadError> {
         self.shares.admit((share, lane), options).await
@@ -223,6 +223,9 @@ mod tests {
             MeterQuestion::Totals(turn.into()),
             MeterQuestion::ById(tenant, [].into()),
         ];
-        assert_eq!(both.each_ref().map(lane_of), [Lane::Turns, Lane::Totals]);
+        assert_eq!(
+            both.each_ref().map(lane_of),
+            [PermitLane::Turns, PermitLane::Totals]
+        );
     }
 }

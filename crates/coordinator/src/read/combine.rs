@@ -12,14 +12,14 @@ use headcount_runtime::workers::off_workers_if;
 const MERGED_ROWS_MAX: usize = 1_024;
 
 /// The answers to a read that may be chosen.
-pub(super) struct Selection<T> {
+pub(super) struct Candidates<T> {
     /// In order of arrival.
     answers: Vec<Answer<T>>,
     /// The index of the first answer that covers the requirement.
     winner: Option<usize>,
 }
 
-impl<T> Selection<T> {
+impl<T> Candidates<T> {
     pub(super) fn new() -> Self {
         Self {
             answers: Vec::with_capacity(1),
@@ -104,8 +104,8 @@ mod tests {
         }
     }
 
-    fn select<T: Clone>(answers: &[Answer<T>]) -> Selection<T> {
-        let mut selection = Selection::new();
+    fn select<T: Clone>(answers: &[Answer<T>]) -> Candidates<T> {
+        let mut selection = Candidates::new();
         for answer in answers {
             selection.add(answer.clone());
         }

@@ -27,7 +27,7 @@ const DOUBT_WAIT: Duration = Duration::from_millis(250);
 
 /// Why default reads are not exact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Doubt {
+pub enum ReadDoubt {
     /// The startup read has not succeeded.
     NotStarted,
     /// No barrier can be appended.
@@ -39,12 +39,12 @@ pub enum Doubt {
 }
 
 impl Reader {
-    pub(crate) fn doubt(&self) -> Option<Doubt> {
+    pub(crate) fn doubt(&self) -> Option<ReadDoubt> {
         if !self.is_started() {
-            return Some(Doubt::NotStarted);
+            return Some(ReadDoubt::NotStarted);
         }
         let outage = self.writer.admission.lock().log.outage();
-        outage.map(Doubt::Log).or_else(|| *self.probed.lock())
+        outage.map(ReadDoubt::Log).or_else(|| *self.probed.lock())
     }
 
     /// Whether waiting would not make an answer exact.
@@ -52,7 +52,7 @@ impl Reader {
         match self.rounds.is_log_shared().then(|| self.doubt()).flatten() {
             None => false,
             // The counters of a new cluster are worth the wait: until they consume, they count 0.
-            Some(Doubt::NotStarted) if self.has_log() => {
+            Some(ReadDoubt::NotStarted) if self.has_log() => {
                 let members = self.members.member_set();
                 members.iter().any(Member::has_had_time_to_start)
             }
@@ -122,16 +122,16 @@ impl Reader {
     }
 
     /// A default read of nothing.
-    async fn probe(&self) -> Result<(), Doubt> {
+    async fn probe(&self) -> Result<(), ReadDoubt> {
         let deadline = Instant::now() + PROBE_TIMEOUT;
         if !self.rounds.pass(deadline).await {
-            return Err(Doubt::NoRound);
+            return Err(ReadDoubt::NoRound);
         }
         let left = deadline.saturating_duration_since(Instant::now());
         let options = ReadOptions::new(Consistency::CaughtUp, left);
         match self.read(&CountsQuery(Arc::new([])), &options).await {
             Ok(read) if read.exact => Ok(()),
-            _ => Err(Doubt::Uncovered),
+            _ => Err(ReadDoubt::Uncovered),
         }
     }
 }

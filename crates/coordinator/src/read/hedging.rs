@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::fanout::ANSWER_GRACE;
-use super::{ReadError, Reader, Selection};
+use super::{Candidates, ReadError, Reader};
 use crate::membership::member::Member;
 use crate::membership::members::MemberSet;
 use headcount_rpc::{Answer, QueryError};
@@ -123,14 +123,14 @@ impl Reader {
         hedge_delay: Duration,
         deadline: Instant,
         ask: impl Fn(&'a Member) -> F,
-    ) -> Result<Selection<T>, ReadError>
+    ) -> Result<Candidates<T>, ReadError>
     where
         F: Future<Output = Result<Answer<T>, QueryError>> + Send,
     {
         self.hedges.note_read();
         let end = deadline + ANSWER_GRACE;
         let mut collected = CollectedAnswers {
-            selection: Selection::new(),
+            selection: Candidates::new(),
             error: ReadError::NoCounter,
         };
         let Some(first) = self.preferred.first_of(members.iter()) else {
@@ -182,7 +182,7 @@ impl Reader {
 
 /// The answers so far.
 struct CollectedAnswers<T> {
-    selection: Selection<T>,
+    selection: Candidates<T>,
     /// What to report if there is no answer.
     error: ReadError,
 }
@@ -209,7 +209,7 @@ impl<T> CollectedAnswers<T> {
         }
     }
 
-    fn finish(self) -> Result<Selection<T>, ReadError> {
+    fn finish(self) -> Result<Candidates<T>, ReadError> {
         (!self.selection.is_empty() && !matches!(self.error, ReadError::Expired(_)))
             .then_some(self.selection)
             .ok_or(self.error)

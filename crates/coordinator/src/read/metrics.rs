@@ -10,12 +10,12 @@ use crate::Consistency;
 use headcount_telemetry as telemetry;
 
 /// Handles of the metrics.
-pub(crate) struct Metrics {
+pub(crate) struct ReadMetrics {
     /// Indexed by consistency, then by whether the read was exact.
     reads: [[Counter; 2]; 3],
 }
 
-impl Metrics {
+impl ReadMetrics {
     pub(crate) fn new() -> Self {
         let reads = |consistency: Consistency| {
             ["false", "true"].map(|exact| {

@@ -19,12 +19,12 @@ mod scan;
 pub(crate) mod shares;
 mod solitude;
 
-use combine::Selection;
-pub use doubt::Doubt;
+use combine::Candidates;
+pub use doubt::ReadDoubt;
 use hedging::{HedgeBudget, ListingTime, PreferredCounter};
 pub(super) use reports::CounterReport;
 use requirement::SessionRequirement;
-use rounds::Rounds;
+use rounds::BarrierRounds;
 pub use solitude::Hearing;
 
 use std::sync::Arc;
@@ -41,7 +41,7 @@ use headcount_model::{Horizon, Partition};
 use headcount_replication::Token;
 use headcount_rpc::{ListedQuery, ReadRequirement};
 use hedging::HEDGE_DELAY;
-use metrics::Metrics;
+use metrics::ReadMetrics;
 
 /// What a read must include.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -78,7 +78,7 @@ pub struct ReadOptions {
     pub after: Vec<Token>,
     /// How long to wait for an answer that meets these requirements.
     pub timeout: Duration,
-    /// Whether to use the whole timeout even while there is a [`Doubt`]. A strong read always does.
+    /// Whether to use the whole timeout even while there is a [`ReadDoubt`]. A strong read always does.
     pub waits_in_doubt: bool,
     /// Once the caller may have left: how long each further step of a plan may still wait.
     pub patience: Option<watch::Receiver<Option<Duration>>>,
@@ -187,10 +187,10 @@ pub(crate) struct Reader {
     writer: Arc<Writer>,
     members: Arc<Members>,
     pub session: SessionRequirement,
-    pub rounds: Rounds,
-    pub metrics: Metrics,
+    pub rounds: BarrierRounds,
+    pub metrics: ReadMetrics,
     /// Why the last probe was not exact.
-    probed: Mutex<Option<Doubt>>,
+    probed: Mutex<Option<ReadDoubt>>,
     preferred: PreferredCounter,
     hedges: HedgeBudget,
     /// Separate, so that one slow tenant does not use up the hedges of all reads.
@@ -210,8 +210,8 @@ impl Reader {
             session: SessionRequirement::new(writer.epoch),
             writer,
             members,
-            rounds: Rounds::default(),
-            metrics: Metrics::new(),
+            rounds: BarrierRounds::default(),
+            metrics: ReadMetrics::new(),
             probed: Mutex::default(),
             preferred: PreferredCounter::default(),
             hedges: HedgeBudget::default(),

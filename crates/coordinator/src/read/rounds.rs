@@ -39,7 +39,7 @@ type Request = (Instant, oneshot::Sender<bool>);
 
 /// The rounds of a coordinator.
 #[derive(Default)]
-pub(crate) struct Rounds {
+pub(crate) struct BarrierRounds {
     /// Set only if other coordinators can append to the log.
     requests: OnceLock<mpsc::Sender<Request>>,
     solitude: Mutex<Solitude>,
@@ -47,7 +47,7 @@ pub(crate) struct Rounds {
     has_early: AtomicBool,
 }
 
-impl Rounds {
+impl BarrierRounds {
     /// Makes reads take rounds from now on. The future runs them, and ends with the reader.
     pub(crate) fn start(&self, reader: Weak<Reader>) -> impl Future<Output = Ended> + use<> {
         let (sender, requests) = mpsc::channel(WAITING_MAX);

@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::hedging::HEDGE_DELAY;
-use super::{ReadDeadlines, ReadError, Reader, Selection};
+use super::{Candidates, ReadDeadlines, ReadError, Reader};
 use crate::membership::floor::Floor;
 use crate::membership::member::Member;
 use crate::membership::members::MemberSet;
@@ -36,7 +36,7 @@ impl Reader {
         requirement: &ReadRequirement,
         floor: Option<&Arc<Floor>>,
         deadlines: ReadDeadlines,
-    ) -> Result<Selection<Q::Value>, ReadError> {
+    ) -> Result<Candidates<Q::Value>, ReadError> {
         let deadline = deadlines.coverage;
         let probe = async || {
             let nothing = CountsQuery(Arc::new([]));
@@ -86,7 +86,7 @@ impl Reader {
         requirement: &ReadRequirement,
         floor: Option<&Arc<Floor>>,
         deadline: Instant,
-    ) -> Result<Selection<Q::Value>, ReadError> {
+    ) -> Result<Candidates<Q::Value>, ReadError> {
         // A large answer is requested from one counter at a time, until a request succeeds.
         let is_answered = &Mutex::new(false);
         let ask = |member| async move {

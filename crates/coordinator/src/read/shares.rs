@@ -18,7 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use super::{ReadError, ReadOptions};
-use headcount_model::Measure;
+use headcount_model::UsageMeasure;
 use headcount_rpc::Share;
 
 /// Maximum number of concurrent scanning reads per share. Further reads wait, each holding a
@@ -40,7 +40,7 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Which permits a read takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Lane {
+pub enum PermitLane {
     /// Reads that scan events or readings.
     Scans,
     /// Reads of stored totals.
@@ -57,23 +57,23 @@ pub enum Lane {
 /// Memory from the budget of a share and from the global budget.
 pub(crate) type MemoryPermit = [OwnedSemaphorePermit; 2];
 
-impl From<Measure> for Lane {
-    fn from(measure: Measure) -> Self {
+impl From<UsageMeasure> for PermitLane {
+    fn from(measure: UsageMeasure) -> Self {
         match measure {
-            Measure::Distinct => Self::Scans,
-            Measure::New => Self::Totals,
+            UsageMeasure::Distinct => Self::Scans,
+            UsageMeasure::New => Self::Totals,
         }
     }
 }
 
 /// The permits of the shares that have reads in progress.
-pub(crate) struct Shares {
-    shares: Mutex<HashMap<(Share, Lane), Weak<Semaphore>>>,
+pub(crate) struct ReadShares {
+    shares: Mutex<HashMap<(Share, PermitLane), Weak<Semaphore>>>,
     memory: Arc<Semaphore>,
     fold_memory: Arc<Semaphore>,
 }
 
-impl Default for Shares {
+impl Default for ReadShares {
     fn default() -> Self {
         Self {
             shares: Mutex::default(),
@@ -103,11 +103,11 @@ async fn acquire(
     permit.ok_or(ReadError::TooManyScans)
 }
 
-impl Shares {
+impl ReadShares {
     /// Waits for a permit of `share`.
     pub(crate) async fn admit(
         &self,
-        share: (Share, Lane),
+        share: (Share, PermitLane),
         options: &mut ReadOptions,
     ) -> Result<OwnedSemaphorePermit, ReadError> {
         acquire(self.of(share), 1, options).await
@@ -117,13 +117,13 @@ impl Shares {
     /// more than a share's budget takes that whole budget.
     pub(crate) async fn reserve(
         &self,
-        (share, lane): (Share, Lane),
+        (share, lane): (Share, PermitLane),
         bytes: usize,
         options: &mut ReadOptions,
     ) -> Result<MemoryPermit, ReadError> {
         let bytes = bytes.min(SHARE_BYTES_MAX) as u32;
         let global = match lane {
-            Lane::FoldMemory => &self.fold_memory,
+            PermitLane::FoldMemory => &self.fold_memory,
             _ => &self.memory,
         };
         let own = acquire(self.of((share, lane)), bytes, options).await?;
@@ -135,22 +135,22 @@ impl Shares {
         let bytes = bytes.min(SHARE_BYTES_MAX) as u32;
         let take = |budget: Arc<Semaphore>| budget.try_acquire_many_owned(bytes).ok();
         Some([
-            take(self.of((share, Lane::Memory)))?,
+            take(self.of((share, PermitLane::Memory)))?,
             take(Arc::clone(&self.memory))?,
         ])
     }
 
-    fn of(&self, share: (Share, Lane)) -> Arc<Semaphore> {
+    fn of(&self, share: (Share, PermitLane)) -> Arc<Semaphore> {
         let mut shares = self.shares.lock();
         if let Some(permits) = shares.get(&share).and_then(Weak::upgrade) {
             return permits;
         }
         shares.retain(|_, permits| permits.strong_count() > 0);
         let permits = Arc::new(Semaphore::new(match share.1 {
-            Lane::Scans => SHARE_READS_MAX,
-            Lane::Totals => SHARE_TOTALS_MAX,
-            Lane::Turns => SHARE_TURNS_MAX,
-            Lane::Memory | Lane::FoldMemory => SHARE_BYTES_MAX,
+            PermitLane::Scans => SHARE_READS_MAX,
+            PermitLane::Totals => SHARE_TOTALS_MAX,
+            PermitLane::Turns => SHARE_TURNS_MAX,
+            PermitLane::Memory | PermitLane::FoldMemory => SHARE_BYTES_MAX,
         }));
         shares.insert(share, Arc::downgrade(&permits));
         permits
@@ -164,11 +164,15 @@ mod tests {
 
     #[tokio::test]
     async fn pages_get_free_memory_at_once_even_beside_a_fold() {
-        let reads = Shares::default();
+        let reads = ReadShares::default();
         let share = |key: &str| Share::Key(key.into());
         let mut options = ReadOptions::new(Consistency::Session, Duration::ZERO);
         let fold = reads
-            .reserve((share("a"), Lane::FoldMemory), usize::MAX, &mut options)
+            .reserve(
+                (share("a"), PermitLane::FoldMemory),
+                usize::MAX,
+                &mut options,
+            )
             .await;
         assert!(fold.is_ok());
         let first = reads.try_reserve(share("a"), usize::MAX).expect("free");
@@ -181,7 +185,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_read_leaves_the_queue_when_its_caller_has_no_more_patience() {
-        let reads = Shares::default();
+        let reads = ReadShares::default();
         let second = Duration::from_secs(1);
         let _all = reads.try_reserve(Share::Listing, usize::MAX).expect("free");
         let (limit, patience) = tokio::sync::watch::channel(None);
@@ -192,7 +196,7 @@ mod tests {
             limit.send_replace(Some(second));
         };
         let began = Instant::now();
-        let share = (Share::Listing, Lane::Memory);
+        let share = (Share::Listing, PermitLane::Memory);
         let (queued, ()) = tokio::join!(reads.reserve(share, 1, &mut options), leave);
         assert_eq!(queued.err(), Some(ReadError::Abandoned));
         assert_eq!(began.elapsed(), 6 * second);
@@ -200,7 +204,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_read_waits_only_for_its_own_share_and_within_its_timeout() {
-        let reads = Shares::default();
+        let reads = ReadShares::default();
         let second = Duration::from_secs(1);
         let admit_for = async |key: &str, measure| {
             let mut options = ReadOptions::new(Consistency::Session, 5 * second);
@@ -208,7 +212,7 @@ mod tests {
             let permit = reads.admit(share, &mut options).await;
             permit.ok().map(|permit| (options.timeout, permit))
         };
-        let admit = async |key: &str| admit_for(key, Lane::Scans).await;
+        let admit = async |key: &str| admit_for(key, PermitLane::Scans).await;
         let mut held = Vec::new();
         for _ in 0..SHARE_READS_MAX {
             held.push(admit("a").await.expect("a permit"));
@@ -218,7 +222,7 @@ mod tests {
             Some(5 * second)
         );
         assert_eq!(
-            admit_for("a", Lane::Totals)
+            admit_for("a", PermitLane::Totals)
                 .await
                 .map(|admitted| admitted.0),
             Some(5 * second)

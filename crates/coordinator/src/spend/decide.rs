@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::limit::{Limit, Spend};
+use super::limit::{Spend, SpendLimit};
 use headcount_model::{
     Decimal, ExpiredRevisions, Horizon, ItemHash, Scope, Version, VersionParts, Versions,
 };
-use headcount_rpc::messages::{LimitMeasure, Verdict};
+use headcount_rpc::messages::{LimitMeasure, SpendVerdict};
 
 /// The state of a limit just after a decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct Standing {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
     /// What became of the spend.
-    pub verdict: Verdict,
+    pub verdict: SpendVerdict,
     /// The limits, in the spend's order.
     pub limits: Vec<Standing>,
 }
@@ -51,7 +51,7 @@ pub(super) fn scopes_of(spends: &[&Spend]) -> BTreeSet<Arc<Scope>> {
 
 /// What a turn knows of its tenant.
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct TurnState {
     /// Has all [`scopes_of`] the turn's spends.
     pub(super) totals: BTreeMap<Arc<Scope>, Decimal>,
     /// The horizon of the commit that was read.
@@ -60,7 +60,7 @@ pub(super) struct State {
     counting: BTreeMap<(ItemHash, String), Version>,
 }
 
-impl State {
+impl TurnState {
     /// Keeps what the stored `versions` of a spend's id say about the spend's meters.
     pub(super) fn learn(&mut self, spend: &Spend, versions: &Versions) {
         for meter in spend.version.meters() {
@@ -121,7 +121,7 @@ impl State {
         }
     }
 
-    fn exceeds(&self, limit: &Limit, reading: VersionParts<'_>) -> bool {
+    fn exceeds(&self, limit: &SpendLimit, reading: VersionParts<'_>) -> bool {
         let increase = self.increase(&limit.scope, reading);
         increase > Decimal::ZERO && self.totals[&limit.scope] + increase > limit.max
     }
@@ -146,25 +146,25 @@ impl State {
     pub(super) fn decide(&mut self, spend: &Spend) -> Decision {
         let reading = spend.version.parts();
         let verdict = if self.is_repeat(spend) {
-            Verdict::Repeat
+            SpendVerdict::Repeat
         } else if self.counting(spend).next().is_some() {
-            Verdict::IdUsed
+            SpendVerdict::IdUsed
         } else if spend
             .limits
             .iter()
             .any(|limit| self.exceeds(limit, reading))
         {
-            Verdict::Refused
+            SpendVerdict::Refused
         } else {
             self.admit(spend);
-            Verdict::Admitted
+            SpendVerdict::Admitted
         };
-        let standing = |limit: &Limit| {
+        let standing = |limit: &SpendLimit| {
             let total = self.totals[&limit.scope];
             Standing {
                 total,
                 remaining: limit.max + -total,
-                exceeded: verdict == Verdict::Refused && self.exceeds(limit, reading),
+                exceeded: verdict == SpendVerdict::Refused && self.exceeds(limit, reading),
             }
         };
         let limits = spend.limits.iter().map(standing).collect();

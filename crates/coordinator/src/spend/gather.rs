@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::backend::Backend;
-use super::decide::{State, scopes_of};
+use super::decide::{TurnState, scopes_of};
 use super::limit::Spend;
 use super::reads::{self, TotalsRead};
 use super::turn::SpendError;
@@ -37,7 +37,7 @@ pub(super) struct TurnReader<'a, B> {
 pub(super) struct Gathered {
     /// How many of the oldest spends the turn decides. The others would need too many pages.
     pub(super) taken: usize,
-    pub(super) state: State,
+    pub(super) state: TurnState,
     pub(super) unreadable: Unreadable,
 }
 
@@ -53,7 +53,7 @@ impl Unreadable {
 
     /// Takes over the distinct counts that the turn cannot update, because it is unknown whether a
     /// spend's value is new.
-    fn take_dependents(&mut self, state: &mut State, spends: &[&Spend]) {
+    fn take_dependents(&mut self, state: &mut TurnState, spends: &[&Spend]) {
         state.totals.retain(|scope, _| {
             let readings = spends.iter().map(|spend| spend.version.parts());
             let mut needed = readings.filter_map(|reading| scope.occurrences(reading));
@@ -69,7 +69,7 @@ impl Unreadable {
 /// The answer to a turn's question.
 #[derive(Default)]
 struct Answered {
-    state: State,
+    state: TurnState,
     declined: Scopes,
     /// Whether some ids did not fit into the answer, and so come from a later commit.
     has_later_ids: bool,
@@ -83,7 +83,7 @@ pub(super) async fn gather(
 ) -> Result<Gathered, SpendError> {
     let mut asked = scopes_of(spends);
     let mut paged = Scopes::new();
-    let mut before = State::default();
+    let mut before = TurnState::default();
     if reader.backend.coordinator().is_partitioned() {
         // Only pages have the values, whose union is the count.
         paged.extend(asked.extract_if(.., |scope| scope.is_distinct()));
@@ -187,7 +187,7 @@ async fn ask(
 }
 
 /// Keeps what `answer` says about the ids of `spends`, and returns the ids that it omits.
-fn learn_ids(state: &mut State, spends: &[&Spend], answer: &MeterAnswer) -> BTreeSet<ItemHash> {
+fn learn_ids(state: &mut TurnState, spends: &[&Spend], answer: &MeterAnswer) -> BTreeSet<ItemHash> {
     let mut omitted = BTreeSet::new();
     for spend in spends {
         if let Some(expired) = answer.expired.get(&spend.hash) {

@@ -28,12 +28,12 @@ pub(super) fn scope_bytes(scope: &Scope) -> usize {
 
 /// The greatest amount that a spend may raise a total to.
 #[derive(Debug, Clone)]
-pub struct Limit {
+pub struct SpendLimit {
     pub(super) scope: Arc<Scope>,
     pub(super) max: Decimal,
 }
 
-impl Limit {
+impl SpendLimit {
     /// `max` may be reached.
     pub fn new(scope: Scope, max: Decimal) -> Self {
         let scope = Arc::new(scope);
@@ -70,13 +70,13 @@ pub struct Spend {
     pub(super) keeps_id: bool,
     pub(super) hash: ItemHash,
     pub(super) version: Version,
-    pub(super) limits: Vec<Limit>,
+    pub(super) limits: Vec<SpendLimit>,
 }
 
 impl Spend {
     /// `version` must have revision 0, and may be an estimate. A limit in which it does not count
     /// never refuses it.
-    pub fn new(tenant: TenantName, id: String, version: Version, limits: Vec<Limit>) -> Self {
+    pub fn new(tenant: TenantName, id: String, version: Version, limits: Vec<SpendLimit>) -> Self {
         let hash = ItemHash::of_id(&id);
         Self {
             tenant,

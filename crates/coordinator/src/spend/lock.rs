@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use super::rounds::Rounds;
+use super::rounds::SharedRequests;
 use super::turn::SpendError;
-use crate::{PartitionedCoordinator, ReadError, Receipt, WriteError};
+use crate::{PartitionedCoordinator, ReadError, WriteError, WriteReceipt};
 use headcount_model::{GroupedItems, TenantName};
 use headcount_rpc::SpendForwarder;
 
@@ -87,7 +87,7 @@ pub(super) struct Cluster {
     pub(super) lock: Arc<dyn Lock>,
     pub(super) forwarder: Arc<dyn SpendForwarder>,
     coordinator: PartitionedCoordinator,
-    barriers: Rounds<Result<(), ReadError>>,
+    barriers: SharedRequests<Result<(), ReadError>>,
     /// The tenure whose latest barriers have all failed, and when the first of them began.
     failing: Mutex<Option<(u64, Instant)>>,
     /// The turns that have passed their barrier, and whose append has not ended.
@@ -112,7 +112,7 @@ impl Cluster {
             lock,
             forwarder,
             coordinator,
-            barriers: Rounds::new(),
+            barriers: SharedRequests::new(),
             failing: Mutex::default(),
             running_turns: watch::Sender::new(0),
             last_barrier_at: Mutex::new(Instant::now()),
@@ -198,12 +198,12 @@ impl Cluster {
 impl LockedTurn<'_> {
     /// Appends the turn's readings so that every later holder sees them. The inner result is the
     /// append's.
-    pub(super) async fn append<F: Future<Output = Result<Receipt, WriteError>>>(
+    pub(super) async fn append<F: Future<Output = Result<WriteReceipt, WriteError>>>(
         self,
         write: impl FnOnce(GroupedItems) -> F,
         tenant: &TenantName,
         readings: GroupedItems,
-    ) -> Result<Result<Receipt, WriteError>, SpendError> {
+    ) -> Result<Result<WriteReceipt, WriteError>, SpendError> {
         let Self { cluster, number } = self;
         let is_recent = async || {
             cluster.lock.recent_tenure() == Some(number) || cluster.is_confirmed(number).await

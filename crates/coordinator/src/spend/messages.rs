@@ -3,7 +3,7 @@
 //! Invariant: forwarding changes neither a spend nor its decision.
 
 use super::decide::{Decision, Standing};
-use super::limit::{Limit, Spend};
+use super::limit::{Spend, SpendLimit};
 use super::turn::Decided;
 use headcount_model::Scope;
 use headcount_replication::Token;
@@ -12,7 +12,7 @@ use headcount_rpc::messages::{ForwardedLimit, ForwardedSpend, SpendDecision};
 impl Spend {
     /// The message that forwards this spend for the API key with the name `key`.
     pub(crate) fn to_message(&self, key: Option<String>) -> ForwardedSpend {
-        let limit = |Limit { scope, max }: &Limit| ForwardedLimit {
+        let limit = |SpendLimit { scope, max }: &SpendLimit| ForwardedLimit {
             meter: scope.meter.clone(),
             measure: scope.measure.clone(),
             bounds_ms: scope.bounds_ms,
@@ -34,7 +34,7 @@ impl From<ForwardedSpend> for Spend {
     fn from(spend: ForwardedSpend) -> Self {
         let limits = spend.limits.into_iter().map(|limit| {
             let scope = Scope::new(limit.meter, limit.measure, limit.bounds_ms, limit.filter);
-            Limit::new(scope, limit.max)
+            SpendLimit::new(scope, limit.max)
         });
         Self::new(spend.tenant, spend.id, spend.version, limits.collect())
             .keeping_id(spend.keeps_id)

@@ -1,7 +1,7 @@
 //! Limits each tenant's spends on their way to the holder, so that a slow tenant leaves connections
 //! and the budget of waiting posts to the others.
 //!
-//! Invariant: a tenant has an entry only while one of its spends has a [`Place`].
+//! Invariant: a tenant has an entry only while one of its spends has a [`OutboundPlace`].
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ struct Entry {
 }
 
 /// Counts a spend until it is dropped.
-pub(super) struct Place<'o> {
+pub(super) struct OutboundPlace<'o> {
     outbound: &'o Outbound,
     tenant: &'o TenantName,
     bytes: usize,
@@ -38,7 +38,7 @@ impl Outbound {
         &'o self,
         tenant: &'o TenantName,
         bytes: usize,
-    ) -> Result<Place<'o>, WriteError> {
+    ) -> Result<OutboundPlace<'o>, WriteError> {
         let mut tenants = self.0.lock();
         let entry = tenants.entry(tenant.clone()).or_insert_with(|| Entry {
             spends: 0,
@@ -50,7 +50,7 @@ impl Outbound {
         }
         entry.spends += 1;
         entry.bytes += bytes;
-        Ok(Place {
+        Ok(OutboundPlace {
             outbound: self,
             tenant,
             bytes,
@@ -59,7 +59,7 @@ impl Outbound {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for OutboundPlace<'_> {
     fn drop(&mut self) {
         let mut tenants = self.outbound.0.lock();
         if let Some(entry) = tenants.get_mut(self.tenant) {

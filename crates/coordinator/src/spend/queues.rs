@@ -29,13 +29,13 @@ use crate::{PartitionedCoordinator, Sender, WriteError};
 use headcount_model::{GroupedItems, Horizon, TenantName, TenantSpan};
 use headcount_replication::Token;
 use headcount_rpc::SpendForwarder;
-use headcount_rpc::messages::Verdict;
+use headcount_rpc::messages::SpendVerdict;
 
 /// How long a shutdown waits for the last turns, and how often it looks.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_INTERVAL: Duration = Duration::from_millis(10);
 
-pub(super) type Outcome = Result<Decided, SpendError>;
+pub(super) type SpendResult = Result<Decided, SpendError>;
 
 struct Waiting {
     spend: Spend,
@@ -43,7 +43,7 @@ struct Waiting {
     spender: Spender,
     /// Counts the spend as a waiting post, until the turn's append takes over.
     ticket: Option<Ticket>,
-    done: oneshot::Sender<Outcome>,
+    done: oneshot::Sender<SpendResult>,
 }
 
 /// The decisions of a turn, before its readings are appended.
@@ -137,7 +137,7 @@ impl<B: Backend> Spends<B> {
     ///
     /// # Errors
     /// [`SpendError`]. After [`WriteError::TimedOut`], the reading may still be admitted.
-    pub async fn spend(self: &Arc<Self>, spender: Spender, spend: Spend) -> Outcome {
+    pub async fn spend(self: &Arc<Self>, spender: Spender, spend: Spend) -> SpendResult {
         self.spend_since(Instant::now(), spender, spend).await
     }
 
@@ -146,7 +146,7 @@ impl<B: Backend> Spends<B> {
         began: Instant,
         spender: Spender,
         spend: Spend,
-    ) -> Outcome {
+    ) -> SpendResult {
         if self.is_closed() {
             return Err(SpendError::not_holder());
         }
@@ -259,7 +259,7 @@ impl<B: Backend> Spends<B> {
         let may_have_overdue = self.sweeper.is_due(self.tenure());
         let mut draft = self.draft(tenant, turn, later).await?;
         let mut verdicts = draft.decisions.iter().map(|decision| decision.verdict);
-        if may_have_overdue && verdicts.any(|verdict| verdict == Verdict::Refused) {
+        if may_have_overdue && verdicts.any(|verdict| verdict == SpendVerdict::Refused) {
             // An overdue estimate must refuse nothing, even if the sweep is behind.
             drop(draft);
             let own = TenantSpan::One(tenant.clone());

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use headcount_model::{
-    Aggregate, Cell, DISTINCT_PAIRS_MAX, Decimal, DistinctOf, MeterPageQuery, Period, Quarter,
-    Scope, TenantCells, TenantName, TenantSpan,
+    Aggregate, BucketAggregate, DISTINCT_PAIRS_MAX, Decimal, DistinctOf, MeterPageQuery, Period,
+    Quarter, Scope, TenantCells, TenantName, TenantSpan,
 };
 use headcount_rpc::messages::LimitMeasure;
 
@@ -117,7 +117,7 @@ impl TotalsRead {
     ) -> impl Iterator<Item = (Arc<Scope>, Decimal)> {
         let aggregate = self.aggregate();
         let is_grouped = self.by.is_some();
-        let cells = move |value: &String| -> Option<&[Cell]> {
+        let cells = move |value: &String| -> Option<&[BucketAggregate]> {
             let TenantCells {
                 buckets, groups, ..
             } = found?;

@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Mutex;
 
 /// Runs one request at a time. Callers that arrive during a request share the next one.
-pub(super) struct Rounds<T> {
+pub(super) struct SharedRequests<T> {
     begun: AtomicU64,
     /// The last result, with the number of rounds before it. The mutex is fair, so all callers that
     /// share a result get it before the next round begins.
     last: Mutex<Option<(u64, T)>>,
 }
 
-impl<T: Clone> Rounds<T> {
+impl<T: Clone> SharedRequests<T> {
     pub(super) fn new() -> Self {
         Self {
             begun: AtomicU64::new(0),
@@ -53,7 +53,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn callers_share_only_a_request_that_began_after_their_call() {
-        let rounds = Rounds::new();
+        let rounds = SharedRequests::new();
         let start = Instant::now();
         let request = async || {
             let began_s = start.elapsed().as_secs();

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::backend::{Backend, Spender};
 use super::limit::Spend;
 use super::lock::{Cluster, Holder, Lock};
-use super::queues::{Outcome, Spends, admit};
+use super::queues::{SpendResult, Spends, admit};
 use super::turn::{Decided, SpendError};
 use crate::{PartitionedCoordinator, ReadError, WriteError};
 use headcount_replication::Token;
@@ -29,7 +29,7 @@ const ANSWER_GRACE: Duration = Duration::from_secs(1);
 /// What became of an attempt to forward a spend.
 enum Forwarded {
     /// The outcome for the client.
-    Answered(Outcome),
+    Answered(SpendResult),
     /// The receiver has certainly not taken the spend, for this reason.
     Declined(String),
 }
@@ -40,7 +40,7 @@ impl<B: Backend> Spends<B> {
     ///
     /// # Errors
     /// [`SpendError`].
-    pub async fn route(self: &Arc<Self>, spender: Spender, spend: Spend) -> Outcome {
+    pub async fn route(self: &Arc<Self>, spender: Spender, spend: Spend) -> SpendResult {
         let began = Instant::now();
         let coordinator = self.backend.coordinator();
         if let Some(cluster) = &self.cluster

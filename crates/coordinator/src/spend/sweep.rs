@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::backend::Backend;
 use super::turn::SpendError;
 use headcount_model::{
-    Entry, GroupName, Horizon, ListOf, MeterAnswer, MeterQuestion, Order, Quarter,
+    GroupName, Horizon, ListEntry, ListOf, MeterAnswer, MeterQuestion, Order, Quarter,
     RESERVED_DIMENSION, RESERVING_TENANTS_MAX, TenantItems, TenantName, TenantSpan,
 };
 use headcount_runtime::clock::now_ms;
@@ -207,7 +207,7 @@ impl<B: Backend> Pass<'_, B> {
 }
 
 /// The releases of the entries that are overdue at `now_ms`, and the earliest other deadline.
-fn releases_of(tenant: &TenantName, entries: &[Entry], now_ms: u64) -> (Vec<TenantItems>, u64) {
+fn releases_of(tenant: &TenantName, entries: &[ListEntry], now_ms: u64) -> (Vec<TenantItems>, u64) {
     let mut releases = Vec::new();
     let mut next_ms = NEVER;
     for entry in entries {

@@ -62,8 +62,9 @@ fn decide_serially(readings: &mut Readings, spend: &Spend) -> Decision {
         .entry(spend.hash)
         .or_insert(spend.version.clone())
         .clone();
-    let exceeds =
-        |Limit { scope, max }: &Limit| total(&after, scope) > total(readings, scope).max(*max);
+    let exceeds = |SpendLimit { scope, max }: &SpendLimit| {
+        total(&after, scope) > total(readings, scope).max(*max)
+    };
     let exceeded: Vec<_> = spend.limits.iter().map(exceeds).collect();
     let content = |version: &Version| {
         (
@@ -72,14 +73,14 @@ fn decide_serially(readings: &mut Readings, spend: &Spend) -> Decision {
         )
     };
     let verdict = if content(&stored) != content(&spend.version) {
-        Verdict::IdUsed
+        SpendVerdict::IdUsed
     } else if after == *readings {
-        Verdict::Repeat
+        SpendVerdict::Repeat
     } else if exceeded.contains(&true) {
-        Verdict::Refused
+        SpendVerdict::Refused
     } else {
         *readings = after;
-        Verdict::Admitted
+        SpendVerdict::Admitted
     };
     let limits = spend.limits.iter().zip(exceeded).map(|(limit, exceeded)| {
         let total = total(readings, &limit.scope);
@@ -316,7 +317,7 @@ impl Node {
     }
 
     /// Spends 1 of a user's limit of 1.
-    pub(crate) async fn spend(&self, id: usize, user: usize) -> Result<Verdict, SpendError> {
+    pub(crate) async fn spend(&self, id: usize, user: usize) -> Result<SpendVerdict, SpendError> {
         let filter = [("user".to_owned(), [user.to_string()].into())];
         let scope = Scope::new("m".into(), LimitMeasure::Sum, [0, 9], filter.into());
         let version = Version::new(
@@ -324,7 +325,7 @@ impl Node {
             &mut [("m", 1.into())],
             &mut [("user", user.to_string())],
         );
-        let limits = vec![Limit::new(scope, 1.into())];
+        let limits = vec![SpendLimit::new(scope, 1.into())];
         let spend = Spend::new(tenant(), id.to_string(), version.expect("valid"), limits);
         Ok(self.decide(spend).await?.verdict)
     }
@@ -343,7 +344,7 @@ fn any_spend() -> impl Strategy<Value = Spend> {
     let filter =
         prop::collection::btree_map("[de]", prop::collection::btree_set("[xyz]?", 1..3), 0..3);
     let limit = (measure, 0..2_u64, filter, -1..5_i64).prop_map(|(measure, from, filter, max)| {
-        Limit::new(
+        SpendLimit::new(
             Scope::new("m".into(), measure, [from, from + 2], filter),
             max.into(),
         )
@@ -396,8 +397,8 @@ async fn a_turn_outlasts_the_timeout_of_its_callers() {
             node.spend(1, 0).await,
             Err(SpendError::Write(WriteError::TimedOut))
         );
-        assert_eq!(node.spend(2, 0).await, Ok(Verdict::Refused));
-        assert_eq!(node.spend(1, 0).await, Ok(Verdict::Repeat));
+        assert_eq!(node.spend(2, 0).await, Ok(SpendVerdict::Refused));
+        assert_eq!(node.spend(1, 0).await, Ok(SpendVerdict::Repeat));
     }
 }
 
@@ -430,9 +431,9 @@ async fn the_users_of_a_turn_share_one_read_and_leave_no_queue() {
         let node = Node::new(1);
         node.store.0.lock().declines = declines;
         let verdicts = join_all((0..20).map(|id| node.spend(id, id))).await;
-        assert_eq!(verdicts, vec![Ok(Verdict::Admitted); 20]);
+        assert_eq!(verdicts, vec![Ok(SpendVerdict::Admitted); 20]);
         assert_eq!(node.store.0.lock().reads, reads);
-        assert_eq!(node.spend(0, 0).await, Ok(Verdict::Repeat));
+        assert_eq!(node.spend(0, 0).await, Ok(SpendVerdict::Repeat));
         assert_eq!(node.store.0.lock().reads, 2 * reads);
         assert_eq!(node.spends.tenants(), 0);
     }
@@ -461,7 +462,7 @@ pub(crate) fn seat(user: u64, to_ms: u64, filters: usize) -> Spend {
         &mut [("m", 1.into())],
         &mut [("user", user.to_string())],
     );
-    let limits = vec![Limit::new(scope, 1.into())];
+    let limits = vec![SpendLimit::new(scope, 1.into())];
     Spend::new(tenant(), user.to_string(), version.expect("valid"), limits)
 }
 
@@ -506,7 +507,7 @@ async fn a_limit_that_cannot_be_read_fails_only_the_spends_that_have_it() {
         assert_eq!(seat, Err(SpendError::Read(UNREADABLE)));
         assert_eq!(
             (first, second),
-            (Ok(Verdict::Admitted), Ok(Verdict::Refused))
+            (Ok(SpendVerdict::Admitted), Ok(SpendVerdict::Refused))
         );
         assert_eq!(node.stored(), 1);
     }
@@ -520,7 +521,7 @@ async fn a_reading_that_lands_between_the_reads_of_its_retry_counts_once() {
             tenant(),
             id.to_string(),
             seat(id, 9, 0).version,
-            vec![Limit::new(scope, 2.into())],
+            vec![SpendLimit::new(scope, 2.into())],
         )
     };
     let stored = |id| Readings::from([(spend(id).hash, spend(id).version)]);
@@ -530,7 +531,7 @@ async fn a_reading_that_lands_between_the_reads_of_its_retry_counts_once() {
         node.store.0.lock().readings = stored(1);
         node.store.0.lock().late = Some((after, stored(2)));
         let decided = join_all([1, 2, 3].map(|id| node.spends.spend(ANYBODY, spend(id)))).await;
-        let is_refused = |decided: &Decided| decided.decision.verdict == Verdict::Refused;
+        let is_refused = |decided: &Decided| decided.decision.verdict == SpendVerdict::Refused;
         let refused = Vec::from_iter(decided.iter().flatten().map(is_refused));
         assert_eq!(refused, [false, false, true], "after {after} reads");
     }

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use super::decide::{Decision, State};
+use super::decide::{Decision, TurnState};
 use super::limit::{Spend, scope_bytes};
 use crate::plan::PlanError;
 use crate::{ReadError, WriteError};
 use headcount_model::{GroupName, GroupedItems, TenantItems};
 use headcount_replication::Token;
-use headcount_rpc::messages::Verdict;
+use headcount_rpc::messages::SpendVerdict;
 
 /// The most memory for the scopes of a turn of several spends. It also bounds the time of planning.
 const SCOPES_BYTES_MAX: usize = 512 << 10;
@@ -79,13 +79,13 @@ pub(super) fn fitting(spends: &[&Spend]) -> usize {
 
 /// Decides `spends` in order. Also returns what to append: the admitted readings, and the stored
 /// versions of repeats, which the repeats' tokens must cover.
-pub(super) fn decide(mut state: State, spends: &[&Spend]) -> (Vec<Decision>, GroupedItems) {
+pub(super) fn decide(mut state: TurnState, spends: &[&Spend]) -> (Vec<Decision>, GroupedItems) {
     let mut decisions = Vec::new();
     let mut items = Vec::new();
     let mut appended = HashSet::new();
     for spend in spends {
         let decision = state.decide(spend);
-        if let Verdict::Admitted | Verdict::Repeat = decision.verdict {
+        if let SpendVerdict::Admitted | SpendVerdict::Repeat = decision.verdict {
             let id = spend.keeps_id.then_some(spend.id.as_str());
             for (_, version) in state.counting(spend) {
                 if appended.insert((spend.hash, id, version.clone())) {

@@ -4,16 +4,16 @@
 
 use super::scripted::SCAN_TIME;
 use super::*;
-use headcount_model::{Aggregate, Measure, MeterPageQuery, MeterQuestion, Period, Quarter};
-use headcount_rpc::{MeterQuery, Scanned, UsageQuery};
+use headcount_model::{Aggregate, MeterPageQuery, MeterQuestion, Period, Quarter, UsageMeasure};
+use headcount_rpc::{MeterQuery, ScannedUsage, UsageQuery};
 
 async fn total(world: &World) -> Result<(u64, bool), ReadError> {
     let period = Period::new(vec![Quarter::FIRST, Quarter::LAST]).expect("valid");
-    let query = UsageQuery::of(tenant(), period, Measure::Distinct);
+    let query = UsageQuery::of(tenant(), period, UsageMeasure::Distinct);
     let options = ReadOptions::new(Consistency::Session, Duration::from_millis(100));
     let read = world.coordinator.read(&query, &options).await?;
     match read.value {
-        Scanned::Usage(each) => Ok((each[0].total, read.exact)),
+        ScannedUsage::Usage(each) => Ok((each[0].total, read.exact)),
         refused => panic!("{refused:?}"),
     }
 }

@@ -18,8 +18,8 @@ use headcount_replication::{
 };
 use headcount_rpc::{
     Answer, Answering, Answers, CountsQuery, Coverage, ErasureReply, ErasureRequest, ListQuery,
-    Listing, MeterQuery, Query, QueryError, ReadRequirement, Replica, Revision, Scanned, Status,
-    UsageQuery,
+    Listing, MeterQuery, Query, QueryError, ReadRequirement, Replica, Revision, ScannedUsage,
+    Status, UsageQuery,
 };
 
 /// How a scripted counter answers.
@@ -311,7 +311,7 @@ impl Script<UsageQuery> for Scripted {
                 sightings: total,
                 ..none
             };
-            let value = Scanned::Usage(vec![usage]);
+            let value = ScannedUsage::Usage(vec![usage]);
             Ok(Answer { coverage, value })
         }
         .boxed()

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::spend::tests::{ANYBODY, Node, seat, seat_of};
-use crate::spend::{Holder, Lock, SpendError, Verdict};
+use crate::spend::{Holder, Lock, SpendError, SpendVerdict};
 use headcount_model::GroupedItems;
 use headcount_rpc::messages::{ForwardedSpend, SpendAnswer, SpendDecision};
 use headcount_rpc::{ForwardError, SpendForwarder};
@@ -140,7 +140,7 @@ async fn route(
     node: &Node,
     lock: &ScriptedLock,
     reply: Reply,
-) -> (Result<Verdict, SpendError>, usize) {
+) -> (Result<SpendVerdict, SpendError>, usize) {
     lock.0.lock().reply = reply;
     let routed = node.spends.route(ANYBODY, seat(1, 9, 0)).await;
     let verdict = routed.map(|decided| decided.decision.verdict);
@@ -187,7 +187,7 @@ async fn a_pledge_lasts_while_its_append_can_land_and_a_rejection_confirms_its_e
 #[tokio::test(start_paused = true)]
 async fn a_holder_without_counters_reports_an_outage_and_resigns() {
     let (world, node, lock) = holder().await;
-    assert_eq!(node.spend(1, 1).await, Ok(Verdict::Admitted));
+    assert_eq!(node.spend(1, 1).await, Ok(SpendVerdict::Admitted));
     for counter in &world.counters {
         counter.0.lock().mode = Mode::Gone;
     }
@@ -221,7 +221,7 @@ async fn one_barrier_makes_session_reads_cover_other_coordinators() {
         counter.apply(&foreign(1));
     }
     let verdicts = join_all((0..9).map(|id| node.spend(id, id))).await;
-    assert_eq!(verdicts, vec![Ok(Verdict::Admitted); 9]);
+    assert_eq!(verdicts, vec![Ok(SpendVerdict::Admitted); 9]);
     assert_eq!(barriers(), before + 1);
     for counter in &world.counters[1..] {
         counter.0.lock().mode = Mode::Gone;
@@ -236,9 +236,9 @@ async fn one_barrier_makes_session_reads_cover_other_coordinators() {
 #[tokio::test(start_paused = true)]
 async fn a_turn_never_reuses_the_barrier_of_an_earlier_turn() {
     let (world, node, _) = holder().await;
-    assert_eq!(node.spend(1, 1).await, Ok(Verdict::Admitted));
+    assert_eq!(node.spend(1, 1).await, Ok(SpendVerdict::Admitted));
     world.counters[2].apply(&foreign(1));
-    assert_eq!(node.spend(2, 2).await, Ok(Verdict::Admitted));
+    assert_eq!(node.spend(2, 2).await, Ok(SpendVerdict::Admitted));
     assert_eq!(world.count(Consistency::Session).await, Ok((1, true)));
 }
 
@@ -276,7 +276,7 @@ async fn a_barrier_does_not_wait_for_the_confirmation_of_an_earlier_turn() {
 #[tokio::test(start_paused = true)]
 async fn counters_report_once_while_the_barrier_awaits_its_confirmation() {
     let unconfirmed = Err(SpendError::Barrier(ReadError::NoMajority));
-    for (seconds, expected) in [(2, Ok(Verdict::Admitted)), (60, unconfirmed)] {
+    for (seconds, expected) in [(2, Ok(SpendVerdict::Admitted)), (60, unconfirmed)] {
         let (world, node, _) = holder().await;
         world.log.0.lock().confirm_time = seconds * SECOND;
         world.probed();
@@ -321,7 +321,7 @@ async fn a_turn_waits_until_one_counter_has_all_reported_batches() {
     world.counters[1].apply(&batch(Epoch(2), 1));
     let arrival = sleep(SECOND).map(|()| world.counters[1].apply(&foreign(1)));
     let (verdict, _) = tokio::join!(node.spend(1, 1), arrival);
-    assert_eq!(verdict, Ok(Verdict::Admitted));
+    assert_eq!(verdict, Ok(SpendVerdict::Admitted));
     assert_eq!(world.count(Consistency::Session).await, Ok((2, true)));
 }
 
@@ -334,7 +334,7 @@ async fn a_turn_needs_a_majority_in_every_partition() {
     node.join(both, lock);
     first.reach(&[0, 1]);
     second.reach(&[1, 2]);
-    assert_eq!(node.spend(1, 1).await, Ok(Verdict::Admitted));
+    assert_eq!(node.spend(1, 1).await, Ok(SpendVerdict::Admitted));
     second.reach(&[2]);
     let no_majority = SpendError::Barrier(ReadError::NoMajority);
     assert_eq!(node.spend(2, 2).await, Err(no_majority));
@@ -347,7 +347,7 @@ async fn a_shutdown_finishes_the_turns_before_it_releases_the_lock() {
     let close = sleep(SECOND).then(|()| node.spends.close());
     let late = sleep(2 * SECOND).then(|()| node.spend(2, 2));
     let (early, (), late) = tokio::join!(node.spend(1, 1), close, late);
-    assert_eq!((early, lock.tenure()), (Ok(Verdict::Admitted), None));
+    assert_eq!((early, lock.tenure()), (Ok(SpendVerdict::Admitted), None));
     assert!(matches!(late, Err(SpendError::NoHolder(_))));
 }
 
@@ -365,7 +365,7 @@ async fn a_spend_is_tried_again_only_if_it_was_declined() {
     assert!(matches!(outcome, (Err(SpendError::Unreachable(why)), 1) if why.contains("reset")));
     assert_eq!(
         route(&node, &lock, decline()).await,
-        (Ok(Verdict::Admitted), 1)
+        (Ok(SpendVerdict::Admitted), 1)
     );
 }
 
@@ -392,13 +392,13 @@ async fn a_session_read_must_include_a_forwarded_spend() {
     };
     let limits = seat(1, 9, 0).to_message(None).limits;
     let admitted = Some(Ok(SpendAnswer::Decided(SpendDecision {
-        verdict: Verdict::Admitted,
+        verdict: SpendVerdict::Admitted,
         limits: vec![(1.into(), false); limits.len()],
         token: token.to_string(),
     })));
     assert_eq!(
         route(&node, &lock, admitted).await,
-        (Ok(Verdict::Admitted), 1)
+        (Ok(SpendVerdict::Admitted), 1)
     );
     assert_eq!(world.count(Consistency::Session).await, Ok((0, false)));
     world.counters[0].apply(&foreign(1));

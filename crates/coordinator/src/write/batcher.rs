@@ -24,7 +24,7 @@ use crate::shutdown::Shutdown;
 use crate::{CoordinatorOptions, WriteError};
 use headcount_log::{AppendError, Log, batch_bytes, parts, tenant_bytes};
 use headcount_model::{
-    GroupKind, GroupedItems, MissedReading, NewItems, Shares, TenantItems, only_erases,
+    GroupKind, GroupedItems, MissedReading, NewItems, PostShares, TenantItems, only_erases,
 };
 use headcount_replication::{Acceptance, Batch, BatchId, Sequence};
 use headcount_runtime::clock::now_ms;
@@ -431,7 +431,7 @@ impl<L: Log> Appender<L> {
 }
 
 /// Seals the payloads of `posts` as one batch. Also returns which items belong to which post.
-fn seal(id: BatchId, posts: &mut [PendingPayload]) -> (Batch, Shares) {
+fn seal(id: BatchId, posts: &mut [PendingPayload]) -> (Batch, PostShares) {
     match posts {
         [
             PendingPayload {
@@ -440,14 +440,14 @@ fn seal(id: BatchId, posts: &mut [PendingPayload]) -> (Batch, Shares) {
             },
         ] => {
             let batch = Batch::accepting(id, now_ms(), std::mem::take(acceptance));
-            return (batch, Shares::default());
+            return (batch, PostShares::default());
         }
         [
             PendingPayload {
                 payload: Payload::Sentinel,
                 ..
             },
-        ] => return (Batch::sentinel(id), Shares::default()),
+        ] => return (Batch::sentinel(id), PostShares::default()),
         _ => {}
     }
     // An acceptance among other payloads would be acknowledged without being appended.

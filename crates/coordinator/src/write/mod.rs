@@ -122,7 +122,7 @@ impl WriteError {
 
 /// The answer to an acknowledged post.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Receipt {
+pub struct WriteReceipt {
     /// What a read must cover to include the items of this post.
     pub token: Token,
     /// The number of its items that were counted for the first time, if the log reports it. If
@@ -249,9 +249,9 @@ impl Writer {
         submitter: Submitter,
         items: GroupedItems,
         timeout: Duration,
-    ) -> Result<Receipt, WriteError> {
+    ) -> Result<WriteReceipt, WriteError> {
         if items.is_empty() {
-            return Ok(Receipt {
+            return Ok(WriteReceipt {
                 token: self.token(None),
                 new: self.tells_new.then_some(0),
                 misses: Vec::new(),
@@ -278,7 +278,7 @@ impl Writer {
         items: GroupedItems,
         admitted: Result<Ticket, WriteError>,
         timeout: Duration,
-    ) -> Result<Receipt, WriteError> {
+    ) -> Result<WriteReceipt, WriteError> {
         let count = item_count(&items);
         let written = match admitted {
             Ok(ticket) => {
@@ -298,7 +298,7 @@ impl Writer {
         })?;
         self.accepted.increment(count as u64);
         tracing::debug!(epoch = %self.epoch, sequence, "post acknowledged");
-        Ok(Receipt {
+        Ok(WriteReceipt {
             token: self.token(Some(sequence)),
             new,
             misses,

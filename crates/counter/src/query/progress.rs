@@ -118,13 +118,13 @@ struct Shared {
 }
 
 /// The task's handle to the shared state. Dropping it tells all waiters that the task has ended.
-pub(crate) struct Progress(Arc<Shared>);
+pub(crate) struct TaskProgress(Arc<Shared>);
 
 /// The queries' handle to the shared state; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Watching(Arc<Shared>);
 
-impl Progress {
+impl TaskProgress {
     pub(crate) fn new() -> (Self, Watching) {
         let shared = Arc::new(Shared {
             stats: Mutex::default(),
@@ -240,7 +240,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for TaskProgress {
     fn drop(&mut self) {
         self.0.waiters.end();
     }
@@ -343,7 +343,7 @@ mod tests {
 
     #[test]
     fn seen_barriers_are_bounded_and_the_oldest_is_evicted() {
-        let (progress, watching) = Progress::new();
+        let (progress, watching) = TaskProgress::new();
         let barrier = |epoch: usize| BatchId {
             epoch: Epoch(epoch as u128),
             sequence: 1,

@@ -15,7 +15,7 @@ use super::turns::{Number, ScanSlot, Turns};
 use crate::LocalCounter;
 use headcount_rpc::{
     Answer, Answering, Answers, ItemsQuery, MeterQuery, QueryError, ReadRequirement, SCAN_TIME_MAX,
-    Scanned, Share, UsageQuery,
+    ScannedUsage, Share, UsageQuery,
 };
 use headcount_store::usage::{MayContinue, RunScan, Scan, UsageOf};
 use headcount_store::{PendingRead, StoreReader};
@@ -73,11 +73,11 @@ impl<R: StoreReader> Answers<UsageQuery> for LocalCounter<R> {
             let begin = |committed: &CommittedGuard<'_>, _| self.reader.usage(committed, &asked);
             let Answer { coverage, value } =
                 self.scanned(requirement, query.share(), begin).await?;
-            let too_large = |sightings| Scanned::TooLarge {
+            let too_large = |sightings| ScannedUsage::TooLarge {
                 sightings,
                 sightings_max: SIGHTINGS_MAX,
             };
-            let value = value.map_or_else(too_large, Scanned::Usage);
+            let value = value.map_or_else(too_large, ScannedUsage::Usage);
             Ok(Answer { coverage, value })
         }
         .boxed()

@@ -92,7 +92,7 @@ mod tests {
     use headcount_model::{ItemHash, TenantName, TenantRange};
     use headcount_store::memory::MemoryStore;
     use headcount_store::usage::{Scan, UsageOf};
-    use headcount_store::{CommittedState, PendingRead, Snapshot, Store, TenantCount};
+    use headcount_store::{CommittedState, PendingRead, Snapshot, Store, StoredCount};
 
     /// A reader that counts the keys it has read.
     #[derive(Clone)]
@@ -129,7 +129,7 @@ mod tests {
             &self,
             committed: &RwLockReadGuard<'_, CommittedState>,
             range: &TenantRange,
-        ) -> PendingRead<Vec<TenantCount>> {
+        ) -> PendingRead<Vec<StoredCount>> {
             self.inside.list(committed, range)
         }
 

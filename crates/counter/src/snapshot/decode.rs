@@ -11,7 +11,7 @@ use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
     POSITION_BYTES_MAX, PREAMBLE_BYTES, Part, RANGES_MAX, SnapshotError, VERSION_RESERVATIONS,
 };
-use headcount_model::{Fields, GroupName, ItemHash, SolePartition};
+use headcount_model::{FieldReader, GroupName, ItemHash, SolePartition};
 use headcount_replication::{Epoch, EpochPosition, Position, Sequence, Sequences};
 
 /// Decodes the bytes of a snapshot, pushed in pieces of any size, into its parts.
@@ -130,7 +130,7 @@ impl SnapshotDecoder {
         if matches!(self.stage, Stage::Nothing) {
             return Err(SnapshotError::Malformed("bytes follow the end"));
         }
-        let mut fields = Fields(head);
+        let mut fields = FieldReader(head);
         let length = u32::from_le_bytes(fields.take()?) as usize;
         let crc = u32::from_le_bytes(fields.take()?);
         if length == 0 || length > FRAME_BYTES_MAX {
@@ -163,7 +163,7 @@ impl SnapshotDecoder {
         let Some(preamble) = self.buffer.get(..PREAMBLE_BYTES) else {
             return Ok(false);
         };
-        let mut fields = Fields(&preamble[MAGIC.len()..]);
+        let mut fields = FieldReader(&preamble[MAGIC.len()..]);
         let version = u32::from_le_bytes(fields.take()?);
         if !(1..=VERSION_RESERVATIONS).contains(&version) {
             return Err(SnapshotError::Version(version));
@@ -176,7 +176,7 @@ impl SnapshotDecoder {
 
     fn read_content(&mut self, content: &[u8], all_before: u32) -> Result<(), SnapshotError> {
         let (kind, rest) = content.split_first().ok_or(SnapshotError::Truncated)?;
-        let mut fields = Fields(rest);
+        let mut fields = FieldReader(rest);
         match (*kind, &mut self.stage) {
             (KIND_HEAD, Stage::Head) => {
                 let position = PositionDecoder::new(&mut fields)?;
@@ -220,7 +220,7 @@ impl SnapshotDecoder {
         }
     }
 
-    fn read_keys(&mut self, fields: &mut Fields<'_>) -> Result<(), SnapshotError> {
+    fn read_keys(&mut self, fields: &mut FieldReader<'_>) -> Result<(), SnapshotError> {
         loop {
             let (group, hashes) = fields.take_tenant()?;
             let hashes: Vec<ItemHash> = hashes.iter().copied().map(ItemHash).collect();
@@ -268,7 +268,7 @@ struct Entry {
 }
 
 impl PositionDecoder {
-    fn new(fields: &mut Fields<'_>) -> Result<Self, SnapshotError> {
+    fn new(fields: &mut FieldReader<'_>) -> Result<Self, SnapshotError> {
         if u16::from_le_bytes(fields.take()?) != SolePartition::COUNT {
             return Err(SnapshotError::Malformed(
                 "the number of partitions is not 1",
@@ -283,7 +283,7 @@ impl PositionDecoder {
     }
 
     /// Reads a frame of entries.
-    fn read(&mut self, fields: &mut Fields<'_>) -> Result<(), SnapshotError> {
+    fn read(&mut self, fields: &mut FieldReader<'_>) -> Result<(), SnapshotError> {
         self.bytes += fields.0.len();
         if self.bytes > POSITION_BYTES_MAX {
             return Err(SnapshotError::Malformed(
@@ -305,7 +305,7 @@ impl PositionDecoder {
         }
     }
 
-    fn read_entry(&mut self, fields: &mut Fields<'_>) -> Result<(), SnapshotError> {
+    fn read_entry(&mut self, fields: &mut FieldReader<'_>) -> Result<(), SnapshotError> {
         let partition = u16::from_le_bytes(fields.take()?);
         let entry = Entry {
             of: Epoch(u128::from_le_bytes(fields.take()?)),

@@ -10,7 +10,7 @@ use headcount_model::{
     GroupKind, GroupName, ItemHash, MissedReading, NewBits, NewItems, TenantItems, first_kind,
     item_count,
 };
-use headcount_replication::{Acceptance, Batch, BatchId, Verdict};
+use headcount_replication::{Acceptance, Batch, BatchId, BatchVerdict};
 use headcount_store::{Store, StoreError};
 
 /// The outcome of applying a batch.
@@ -57,24 +57,24 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
         marks: marks.unwrap_or_default(),
         misses: misses(store, batch),
     };
-    if verdict == Verdict::Applied && count == 0 && others == 0 {
+    if verdict == BatchVerdict::Applied && count == 0 && others == 0 {
         tracing::debug!("batch was applied before");
         return Ok((Applied::Skipped, new));
     }
     if let Some(acceptance) = batch.acceptance() {
         accept(store, acceptance);
     }
-    if verdict == Verdict::New {
+    if verdict == BatchVerdict::New {
         store.record(id, batch.checksum());
         assert!(
-            store.judge(id, batch.checksum()) != Verdict::New,
+            store.judge(id, batch.checksum()) != BatchVerdict::New,
             "a batch must be new only once: {id:?}"
         );
     }
     let counted = Applied::Counted {
         new: count,
         duplicates: item_count(split(batch).1) as u64 - count,
-        fork: verdict != Verdict::New,
+        fork: verdict != BatchVerdict::New,
     };
     Ok((counted, new))
 }
@@ -164,7 +164,7 @@ fn accept(store: &mut impl Store, acceptance: &Acceptance) {
     for &(epoch, first, last) in &acceptance.losses {
         for sequence in first..=last {
             let lost = BatchId { epoch, sequence };
-            if store.judge(lost, LOST) == Verdict::New {
+            if store.judge(lost, LOST) == BatchVerdict::New {
                 store.record(lost, LOST);
             }
         }

@@ -12,7 +12,7 @@ use super::pending::Pending;
 use headcount_telemetry::{self as telemetry, GaugeShare};
 
 /// The cached metric handles of one counter's task.
-pub(crate) struct Metrics {
+pub(crate) struct TaskMetrics {
     commit_seconds: Histogram,
     delivery_wait_seconds: Histogram,
     /// When the last commit ended.
@@ -26,7 +26,7 @@ pub(crate) struct Metrics {
     pub full: GaugeShare,
 }
 
-impl Metrics {
+impl TaskMetrics {
     pub(crate) fn new() -> Self {
         Self {
             commit_seconds: metrics::histogram!(telemetry::COMMIT_SECONDS),

@@ -43,7 +43,7 @@ use thiserror::Error;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-use crate::query::progress::Progress;
+use crate::query::progress::TaskProgress;
 use crate::{Applied, LocalCounter};
 use arrivals::Arrivals;
 use control::{CounterControl, Ordered};
@@ -52,7 +52,7 @@ use headcount_model::TenantItems;
 use headcount_replication::{Batch, BatchId, Epoch};
 use headcount_store::{Store, StoreError, StoreReader};
 use loss_acceptance::Own;
-use metrics::Metrics;
+use metrics::TaskMetrics;
 use pending::Pending;
 
 /// Interval at which the store is checked for failures, also while nothing is delivered.
@@ -104,7 +104,7 @@ pub struct CounterTask<S: Store, D: Deliveries> {
     own: Own,
     pub(super) store: S,
     pub(super) deliveries: D,
-    pub(super) progress: Progress,
+    pub(super) progress: TaskProgress,
     pending: Pending,
     arrivals: Arrivals,
     /// The batches that `pending` records. The allocation is reused.
@@ -114,7 +114,7 @@ pub struct CounterTask<S: Store, D: Deliveries> {
     /// One timer for the whole run: setting a new timer for each event would wake the thread that
     /// drives the timers.
     checks: Option<Interval>,
-    pub(super) metrics: Metrics,
+    pub(super) metrics: TaskMetrics,
 }
 
 impl<S: Store, D: Deliveries> CounterTask<S, D> {
@@ -125,7 +125,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
         store: S,
         deliveries: D,
     ) -> (Self, LocalCounter<S::Reader>) {
-        let (progress, watching) = Progress::new();
+        let (progress, watching) = TaskProgress::new();
         let (control, commands) = mpsc::channel(1);
         let purger = CounterControl(control.clone()).into_purger();
         let handle = LocalCounter::new(name.clone(), life, store.reader(), watching, purger);
@@ -140,7 +140,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             commands,
             control,
             checks: None,
-            metrics: Metrics::new(),
+            metrics: TaskMetrics::new(),
         };
         (task, handle)
     }

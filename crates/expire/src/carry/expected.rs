@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use headcount_model::Decimal;
 
-use super::pairs::{Change, Tag, Wallet};
+use super::pairs::{HalfChange, Tag, Wallet};
 
 /// What a lookup has found under the id of a half.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum FoundHalf {
     Nothing,
     Voided,
     Amount(Decimal),
@@ -29,17 +29,19 @@ pub(super) struct ExpectedHalf {
 
 impl ExpectedHalf {
     /// Why the plan must not be posted any further.
-    pub(super) fn conflict(self, found: Found) -> Option<&'static str> {
+    pub(super) fn conflict(self, found: FoundHalf) -> Option<&'static str> {
         match (found, self.amount) {
-            (Found::Amount(now), _) if [self.amount, self.in_flight].contains(&Some(now)) => None,
-            (Found::Voided, _) if self.is_changed => Some("is voided, so choose another date"),
+            (FoundHalf::Amount(now), _) if [self.amount, self.in_flight].contains(&Some(now)) => {
+                None
+            }
+            (FoundHalf::Voided, _) if self.is_changed => Some("is voided, so choose another date"),
             // Posting this id would add to the stored half, instead of replacing that half.
-            (Found::Nothing, Some(_)) if self.is_changed => {
+            (FoundHalf::Nothing, Some(_)) if self.is_changed => {
                 Some("is missing; if your own job posts pairs with other ids, let that job finish")
             }
             // A half that stays as it is may have any id.
-            (Found::Nothing, _) | (Found::Voided, None) => None,
-            (Found::Amount(_) | Found::Voided, _) => Some(
+            (FoundHalf::Nothing, _) | (FoundHalf::Voided, None) => None,
+            (FoundHalf::Amount(_) | FoundHalf::Voided, _) => Some(
                 "has changed since this run read it; if another program is carrying the same \
                  balances, let it finish, then run the command again",
             ),
@@ -48,10 +50,10 @@ impl ExpectedHalf {
 }
 
 /// The halves of the pairs that some changes belong to, in the order of their wallets.
-pub(super) struct Expected<'a>(BTreeMap<(&'a Wallet, Tag), ExpectedHalf>);
+pub(super) struct ExpectedHalves<'a>(BTreeMap<(&'a Wallet, Tag), ExpectedHalf>);
 
-impl<'a> Expected<'a> {
-    pub(super) fn before(changes: impl Iterator<Item = &'a Change>) -> Self {
+impl<'a> ExpectedHalves<'a> {
+    pub(super) fn before(changes: impl Iterator<Item = &'a HalfChange>) -> Self {
         let mut halves = BTreeMap::new();
         for change in changes {
             let at = change.tag.at();
@@ -72,14 +74,14 @@ impl<'a> Expected<'a> {
         self.0.iter()
     }
 
-    pub(super) fn note_sent(&mut self, changes: &[&'a Change]) {
+    pub(super) fn note_sent(&mut self, changes: &[&'a HalfChange]) {
         for change in changes {
             let half = self.0.entry((&change.wallet, change.tag));
             half.and_modify(|half| half.in_flight = Some(change.amount));
         }
     }
 
-    pub(super) fn note_acknowledged(&mut self, changes: &[&'a Change]) {
+    pub(super) fn note_acknowledged(&mut self, changes: &[&'a HalfChange]) {
         for change in changes {
             let half = self.0.entry((&change.wallet, change.tag));
             half.and_modify(|half| (half.amount, half.in_flight) = (Some(change.amount), None));

@@ -14,11 +14,11 @@ use std::collections::BTreeMap;
 
 use headcount_model::{DIMENSIONS_MAX, Decimal};
 
-use self::pairs::{Balance, Planner};
+use self::pairs::{Planner, WalletBalance};
 use self::post::{Carried, Poster};
-use self::read::{History, Statements};
+use self::read::{EarlierCarries, Statements};
 use crate::error::Error;
-use crate::expiry::{Expiry, Meter};
+use crate::expiry::{ExpiryMeter, HorizonRise};
 use crate::options::Carry;
 
 /// The changes that are planned before they are posted. One wallet's changes may exceed the limit.
@@ -62,18 +62,21 @@ pub struct Wallets {
     pub(crate) dropped: Vec<String>,
     /// The balances.
     pub tally: Tally,
-    history: History,
+    history: EarlierCarries,
 }
 
 impl Wallets {
     /// Reads what a carry of the meter would do.
-    pub(crate) async fn survey(expiry: &Expiry<'_>, names: &Meter) -> Result<Option<Self>, Error> {
+    pub(crate) async fn survey(
+        expiry: &HorizonRise<'_>,
+        names: &ExpiryMeter,
+    ) -> Result<Option<Self>, Error> {
         let options = expiry.options;
         let requested = options.carry.iter().find(|flag| flag.meter == names.name);
         if requested.is_none() && !options.finds_objections {
             return Ok(None);
         }
-        let history = History::read(expiry, names).await?;
+        let history = EarlierCarries::read(expiry, names).await?;
         if requested.is_none() && history.tags.is_empty() {
             return Ok(None);
         }
@@ -99,7 +102,7 @@ impl Wallets {
     /// Plans the changes of all wallets, and posts them if there is a `poster`.
     async fn pass(
         &self,
-        expiry: &Expiry<'_>,
+        expiry: &HorizonRise<'_>,
         mut poster: Option<&mut Poster<'_>>,
     ) -> Result<Tally, Error> {
         let Carry {
@@ -148,7 +151,12 @@ impl Wallets {
         }
     }
 
-    fn note(&self, balance: Balance, tally: &mut Tally, named_max: usize) -> Result<(), Error> {
+    fn note(
+        &self,
+        balance: WalletBalance,
+        tally: &mut Tally,
+        named_max: usize,
+    ) -> Result<(), Error> {
         if let Some(why) = balance.obstacle() {
             if self.is_requested {
                 let flag = &self.flag;
@@ -171,7 +179,7 @@ impl Wallets {
 }
 
 /// Checks each flag against the service's meters, and against the other flags.
-pub(crate) fn check_flags(flags: &[Carry], meters: &[Meter]) -> Result<(), Error> {
+pub(crate) fn check_flags(flags: &[Carry], meters: &[ExpiryMeter]) -> Result<(), Error> {
     for flag in flags {
         let refuse = |why: &str| Err(Error::Carry(format!("{flag}: {why}")));
         let Some(names) = meters.iter().find(|names| names.name == flag.meter) else {
@@ -196,7 +204,7 @@ pub(crate) fn check_flags(flags: &[Carry], meters: &[Meter]) -> Result<(), Error
 }
 
 /// Posts pairs until every expiring sum of `meters` is 0.
-pub(crate) async fn carry(expiry: &Expiry<'_>, meters: &[&Wallets]) -> Result<(), Error> {
+pub(crate) async fn carry(expiry: &HorizonRise<'_>, meters: &[&Wallets]) -> Result<(), Error> {
     if meters.is_empty() {
         return Ok(());
     }

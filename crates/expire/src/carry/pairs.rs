@@ -93,7 +93,7 @@ impl Statement {
 
 /// A post is not atomic across partitions, so each step must count before the next begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Step {
+pub(super) enum CarryStep {
     RaiseOut,
     RaiseIn,
     Lower,
@@ -101,8 +101,8 @@ pub(super) enum Step {
 
 /// The new amount of one half of a pair.
 #[derive(Debug)]
-pub(super) struct Change {
-    pub step: Step,
+pub(super) struct HalfChange {
+    pub step: CarryStep,
     pub wallet: Wallet,
     pub tag: Tag,
     pub amount: Decimal,
@@ -110,7 +110,7 @@ pub(super) struct Change {
     pub stored: Pair,
 }
 
-impl Change {
+impl HalfChange {
     /// The reading, without its revision. `names` are the dimensions of the wallet's values.
     pub(super) fn reading(&self, meter: &str, names: &[String]) -> Reading {
         let id = self.wallet.id_of(self.tag, names);
@@ -128,23 +128,23 @@ impl Change {
 }
 
 /// Of one wallet's changes, those that no later step replaces. An atomic post needs no others.
-pub(super) fn final_changes(changes: &[Change]) -> impl Iterator<Item = &Change> {
+pub(super) fn final_changes(changes: &[HalfChange]) -> impl Iterator<Item = &HalfChange> {
     changes.iter().filter(|change| {
-        let replaces = |other: &Change| other.tag == change.tag && other.step > change.step;
+        let replaces = |other: &HalfChange| other.tag == change.tag && other.step > change.step;
         !changes.iter().any(replaces)
     })
 }
 
 /// A wallet's sum at the new horizon.
 #[derive(Debug)]
-pub(super) struct Balance {
+pub(super) struct WalletBalance {
     pub wallet: Wallet,
     pub sum: Decimal,
     /// The wallet's pair at the new horizon.
     stored: Pair,
 }
 
-impl Balance {
+impl WalletBalance {
     /// Why no pair can carry the sum.
     pub(super) fn obstacle(&self) -> Option<&'static str> {
         if !self.sum.is_value() {
@@ -165,9 +165,9 @@ pub(super) struct Planner {
     horizon: Timestamp,
     /// How many of a wallet's values are carried. Wallets that differ only in others are merged.
     kept: usize,
-    open: Option<Balance>,
+    open: Option<WalletBalance>,
     /// The caller may post and remove these after any statement.
-    pub changes: Vec<Change>,
+    pub changes: Vec<HalfChange>,
     /// How many stored halves expire, and how many stay.
     pub halves: [i64; 2],
 }
@@ -184,11 +184,11 @@ impl Planner {
     }
 
     /// Returns the previous balance, if `statement` begins another.
-    pub(super) fn add(&mut self, statement: &Statement) -> Option<Balance> {
+    pub(super) fn add(&mut self, statement: &Statement) -> Option<WalletBalance> {
         let wallet = statement.wallet.merged(self.kept);
         let continued = self.open.take_if(|open| open.wallet == wallet);
         let finished = self.finish();
-        let mut balance = continued.unwrap_or(Balance {
+        let mut balance = continued.unwrap_or(WalletBalance {
             wallet,
             sum: Decimal::ZERO,
             stored: Pair::default(),
@@ -219,7 +219,7 @@ impl Planner {
     }
 
     /// Plans the pair of the last balance, and returns that balance.
-    pub(super) fn finish(&mut self) -> Option<Balance> {
+    pub(super) fn finish(&mut self) -> Option<WalletBalance> {
         let balance = self.open.take()?;
         if balance.stored.opening_balance().is_none() {
             self.set(&balance.wallet, self.horizon, balance.stored, balance.sum);
@@ -231,7 +231,7 @@ impl Planner {
     fn set(&mut self, wallet: &Wallet, at: Timestamp, stored: Pair, sum: Decimal) {
         let mut push = |step, tag, amount| {
             let wallet = wallet.clone();
-            self.changes.push(Change {
+            self.changes.push(HalfChange {
                 step,
                 wallet,
                 tag,
@@ -241,17 +241,17 @@ impl Planner {
         };
         // An `in` without any `out` would become an opening balance if its readings were voided.
         if stored.out.is_none() && sum > Decimal::ZERO {
-            push(Step::RaiseOut, Tag::Out(at), Decimal::ZERO);
+            push(CarryStep::RaiseOut, Tag::Out(at), Decimal::ZERO);
         }
         for (raise, tag, old, new) in [
-            (Step::RaiseOut, Tag::Out(at), stored.out, -sum),
-            (Step::RaiseIn, Tag::In(at), stored.into, sum),
+            (CarryStep::RaiseOut, Tag::Out(at), stored.out, -sum),
+            (CarryStep::RaiseIn, Tag::In(at), stored.into, sum),
         ] {
             if new != old.unwrap_or_default() {
                 let step = if new > old.unwrap_or_default() {
                     raise
                 } else {
-                    Step::Lower
+                    CarryStep::Lower
                 };
                 push(step, tag, new);
             }

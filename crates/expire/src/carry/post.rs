@@ -11,10 +11,10 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use headcount_client::{ClientError, Reading, ReadingLookup};
 use jiff::Timestamp;
 
-use super::expected::{Expected, Found};
-use super::pairs::{Change, Step, final_changes};
+use super::expected::{ExpectedHalves, FoundHalf};
+use super::pairs::{CarryStep, HalfChange, final_changes};
 use crate::error::Error;
-use crate::expiry::{Expiry, amount};
+use crate::expiry::{HorizonRise, amount};
 
 /// Keeps the URL of a lookup below the 8 KiB that many proxies allow.
 const LOOKUP_IDS_MAX: usize = 48;
@@ -37,10 +37,11 @@ pub(super) struct Carried<'a> {
 }
 
 impl Carried<'_> {
-    fn body(self, changes: &[&Change], revision: u64) -> Bytes {
+    fn body(self, changes: &[&HalfChange], revision: u64) -> Bytes {
         // Serializing fails only for maps with keys that are not strings.
         let line = |reading: Reading| serde_json::to_string(&reading).unwrap_or_default() + "\n";
-        let reading = |change: &&Change| change.reading(self.meter, self.names).revision(revision);
+        let reading =
+            |change: &&HalfChange| change.reading(self.meter, self.names).revision(revision);
         let lines = changes.iter().map(reading).map(line);
         lines.collect::<String>().into()
     }
@@ -56,7 +57,7 @@ enum Sent {
 }
 
 pub(super) struct Poster<'a> {
-    expiry: &'a Expiry<'a>,
+    expiry: &'a HorizonRise<'a>,
     /// Whether the service has one partition.
     are_posts_atomic: bool,
     /// The greatest revision that was posted or seen.
@@ -64,7 +65,7 @@ pub(super) struct Poster<'a> {
 }
 
 impl<'a> Poster<'a> {
-    pub(super) async fn new(expiry: &'a Expiry<'a>) -> Result<Self, ClientError> {
+    pub(super) async fn new(expiry: &'a HorizonRise<'a>) -> Result<Self, ClientError> {
         // The scopes of an expiry allow this route, which names partitions if there are several.
         let status = || expiry.service.api.purge_status();
         let counters = expiry.service.retried(status).await?.counters;
@@ -79,7 +80,7 @@ impl<'a> Poster<'a> {
     pub(super) async fn post(
         &mut self,
         carried: Carried<'_>,
-        changes: &[Change],
+        changes: &[HalfChange],
     ) -> Result<(), Error> {
         let wallets = changes.chunk_by(|one, next| one.wallet == next.wallet);
         let wallets: Vec<_> = wallets.collect();
@@ -89,7 +90,7 @@ impl<'a> Poster<'a> {
         let mut unanswered = Vec::new();
         while !left.is_empty() {
             let (batch, rest) = left.split_at(wallets_max.min(left.len()));
-            let mut expected = Expected::before(batch.iter().copied().flatten());
+            let mut expected = ExpectedHalves::before(batch.iter().copied().flatten());
             expected.note_sent(&unanswered);
             if self.are_posts_atomic {
                 let changes = Vec::from_iter(batch.iter().flat_map(|all| final_changes(all)));
@@ -115,8 +116,8 @@ impl<'a> Poster<'a> {
     async fn try_at_once<'c>(
         &mut self,
         carried: Carried<'_>,
-        changes: &[&'c Change],
-        expected: &mut Expected<'c>,
+        changes: &[&'c HalfChange],
+        expected: &mut ExpectedHalves<'c>,
     ) -> Result<bool, Error> {
         match self.send(carried, changes, expected).await? {
             Sent::Counts => Ok(true),
@@ -128,12 +129,12 @@ impl<'a> Poster<'a> {
     async fn post_in_steps<'c>(
         &mut self,
         carried: Carried<'_>,
-        wallets: &[&'c [Change]],
-        expected: &mut Expected<'c>,
+        wallets: &[&'c [HalfChange]],
+        expected: &mut ExpectedHalves<'c>,
     ) -> Result<(), Error> {
         // The check before a request proves that the earlier requests count.
         let mut last = Sent::Counts;
-        for step in [Step::RaiseOut, Step::RaiseIn, Step::Lower] {
+        for step in [CarryStep::RaiseOut, CarryStep::RaiseIn, CarryStep::Lower] {
             let changes = wallets.iter().copied().flatten();
             let due = Vec::from_iter(changes.filter(|change| change.step == step));
             let mut left = &due[..];
@@ -156,8 +157,8 @@ impl<'a> Poster<'a> {
     async fn send<'c>(
         &mut self,
         carried: Carried<'_>,
-        changes: &[&'c Change],
-        expected: &mut Expected<'c>,
+        changes: &[&'c HalfChange],
+        expected: &mut ExpectedHalves<'c>,
     ) -> Result<Sent, Error> {
         let service = self.expiry.service;
         // Taken before the check, so that a half which is posted after the check outranks this one.
@@ -191,7 +192,11 @@ impl<'a> Poster<'a> {
 
     /// Fails unless the horizon and the halves are as expected. Returns the halves' greatest
     /// revision.
-    async fn check(&self, carried: Carried<'_>, expected: &Expected<'_>) -> Result<u64, Error> {
+    async fn check(
+        &self,
+        carried: Carried<'_>,
+        expected: &ExpectedHalves<'_>,
+    ) -> Result<u64, Error> {
         let ids =
             Vec::from_iter(expected.halves().map(|((wallet, tag), _)| {
                 (wallet.tenant.as_str(), wallet.id_of(*tag, carried.names))
@@ -209,11 +214,11 @@ impl<'a> Poster<'a> {
         let mut greatest = 0;
         for (((tenant, id), (_, half)), lookup) in ids.iter().zip(expected.halves()).zip(lookups) {
             let found = match lookup.meters.get(carried.meter) {
-                _ if lookup.voided => Found::Voided,
-                None => Found::Nothing,
+                _ if lookup.voided => FoundHalf::Voided,
+                None => FoundHalf::Nothing,
                 Some(stored) => {
                     greatest = greatest.max(stored.revision);
-                    Found::Amount(amount(Some(&stored.value))?)
+                    FoundHalf::Amount(amount(Some(&stored.value))?)
                 }
             };
             if let Some(why) = half.conflict(found) {

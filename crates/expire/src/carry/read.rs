@@ -11,21 +11,21 @@ use jiff::Timestamp;
 
 use super::pairs::{Statement, Tag, Wallet};
 use crate::error::Error;
-use crate::expiry::{END_OF_TIME, ExactPages, Expiry, Meter, amount, params};
+use crate::expiry::{END_OF_TIME, ExactPages, ExpiryMeter, HorizonRise, amount, params};
 
 /// The tags in one URL. With more, the service returns all groups.
 const FILTER_TAGS_MAX: usize = 64;
 
 /// What earlier carries have left in a meter.
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct EarlierCarries {
     pub tags: BTreeSet<Tag>,
     /// The other dimensions of the tagged readings.
     pub dimensions: BTreeSet<String>,
 }
 
-impl History {
-    pub(super) async fn read(expiry: &Expiry<'_>, names: &Meter) -> Result<Self, Error> {
+impl EarlierCarries {
+    pub(super) async fn read(expiry: &HorizonRise<'_>, names: &ExpiryMeter) -> Result<Self, Error> {
         let mut history = Self::default();
         let mut others = Vec::from_iter(names.dimensions.iter().cloned());
         others.retain(|name| name != CARRY_DIMENSION);
@@ -61,7 +61,7 @@ impl History {
     /// Adds the dimensions of a tenant's tagged readings, without knowing their names beforehand.
     async fn add_dimensions(
         &mut self,
-        expiry: &Expiry<'_>,
+        expiry: &HorizonRise<'_>,
         tenant: &str,
         meter: &str,
     ) -> Result<(), Error> {
@@ -104,7 +104,7 @@ struct Groups<'a> {
 }
 
 impl<'a> Groups<'a> {
-    fn new(expiry: &'a Expiry<'a>, params: MeterParams, names: &'a [String]) -> Self {
+    fn new(expiry: &'a HorizonRise<'a>, params: MeterParams, names: &'a [String]) -> Self {
         let by = [names, &[CARRY_DIMENSION.to_owned()]].concat();
         Self {
             pages: expiry.pages(params, &by),
@@ -152,9 +152,9 @@ impl<'a> Groups<'a> {
 
 /// Joins the two sides of the new horizon.
 pub(super) struct Statements<'a> {
-    expiry: &'a Expiry<'a>,
+    expiry: &'a HorizonRise<'a>,
     meter: &'a str,
-    history: &'a History,
+    history: &'a EarlierCarries,
     expiring: Groups<'a>,
     staying: Groups<'a>,
     /// Whether any tenant has readings before an instant. This saves a service that was filled from
@@ -164,10 +164,10 @@ pub(super) struct Statements<'a> {
 
 impl<'a> Statements<'a> {
     pub(super) fn new(
-        expiry: &'a Expiry<'a>,
+        expiry: &'a HorizonRise<'a>,
         meter: &'a str,
         names: &'a [String],
-        history: &'a History,
+        history: &'a EarlierCarries,
     ) -> Self {
         // Include the halves that this run may post.
         let instants = history.tags.iter().map(|tag| tag.at());

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::pairs::{Change, Pair, Planner, Statement, Step, Tag, Wallet};
+use super::pairs::{CarryStep, HalfChange, Pair, Planner, Statement, Tag, Wallet};
 use crate::options::Carry;
 
 const USERS: [&str; 3] = ["", "ann", "bob"];
@@ -65,7 +65,7 @@ impl Model {
         amounts.fold(Decimal::ZERO, |a, b| a + b)
     }
 
-    fn plan(&self, horizon: i64, kept: usize) -> Vec<Change> {
+    fn plan(&self, horizon: i64, kept: usize) -> Vec<HalfChange> {
         let mut planner = Planner::new(instant(horizon), kept);
         for user in USERS {
             let mut statement = Statement {
@@ -121,8 +121,8 @@ proptest! {
 #[test]
 fn an_id_depends_only_on_the_dimensions_that_a_wallet_has() {
     let id = |names: [&str; 2], values: [&str; 2]| {
-        let change = Change {
-            step: Step::Lower,
+        let change = HalfChange {
+            step: CarryStep::Lower,
             wallet: wallet(&values),
             tag: Tag::In(instant(1_748_736_000_000)),
             amount: Decimal::ZERO,

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::counts::read_with;
 use super::ids::usage::key_name;
-use super::metering::reading_lookup::{Selection, by_id};
+use super::metering::reading_lookup::{LookupSelection, by_id};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -24,7 +24,7 @@ use crate::request::grant::Grant;
 use crate::request::known::ReadParams;
 use crate::request::params::{QueryParams, item_hash};
 use crate::response::Whole;
-use headcount_coordinator::Lane;
+use headcount_coordinator::PermitLane;
 use headcount_model::{AskedItems, ItemHash, ItemState, Quarter, TenantName};
 use headcount_rpc::ItemsQuery;
 use headcount_runtime::workers::{SHORT_JSON_BYTES_MAX, off_workers_if};
@@ -121,7 +121,7 @@ pub(super) async fn look_up_items(
     let query = ItemsQuery { items, key };
     let admitted = app
         .coordinator
-        .admit_read(query.share(), Lane::Scans, &mut options);
+        .admit_read(query.share(), PermitLane::Scans, &mut options);
     let _permit = caller.unless_gone(admitted).await??;
     let read = read_with(&app, &caller, &query, options).await?;
     let has_unknown_tenant = read.value.items.len() < query.items.len();
@@ -159,11 +159,11 @@ pub(super) async fn look_up_readings(
     let (body, _room) = app.bodies.receive(grant.client(), body).await?;
     let asked: AskedReadings = decode(&body)?;
     let ids = Vec::from_iter(asked.ids.iter().map(String::as_str));
-    let selection = Selection {
+    let selection = LookupSelection {
         after: asked.after,
         limit: asked.limit,
         omits_dimensions: true,
-        ..Selection::default()
+        ..LookupSelection::default()
     };
     by_id(
         &app,

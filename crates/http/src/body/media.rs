@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, HeaderValue, header};
 
 use crate::error::Problem;
 use crate::response::JSON;
-use headcount_parse::{Encoding, Format, is_attribute_header};
+use headcount_parse::{BodyFormat, Encoding, is_attribute_header};
 
 /// Subtypes of `application` that clients use for NDJSON; none is registered.
 const LINES: [&str; 6] = [
@@ -41,7 +41,7 @@ impl Packing {
 }
 
 /// Returns the format of the body, and its compression if any.
-pub(crate) fn of(headers: &HeaderMap) -> Result<(Format, Option<Packing>), Problem> {
+pub(crate) fn of(headers: &HeaderMap) -> Result<(BodyFormat, Option<Packing>), Problem> {
     let mut kind = None;
     let mut is_packed = false;
     // One pass over the few headers costs less than two look-ups.
@@ -96,9 +96,9 @@ fn after_cloud_events(kind: &HeaderValue) -> Option<&[u8]> {
 }
 
 /// Returns the format of the body. Without a content type, or with an empty one, it is JSON.
-fn format(kind: Option<&HeaderValue>) -> Result<Format, Problem> {
+fn format(kind: Option<&HeaderValue>) -> Result<BodyFormat, Problem> {
     let Some(value) = kind.filter(|kind| *kind != JSON) else {
-        return Ok(Format::Json);
+        return Ok(BodyFormat::Json);
     };
     let text = value.to_str().unwrap_or("not a text");
     let mut parts = text.split(';').map(str::trim);
@@ -116,18 +116,18 @@ fn format(kind: Option<&HeaderValue>) -> Result<Format, Problem> {
     })
 }
 
-fn named(kind: &str) -> Option<Format> {
+fn named(kind: &str) -> Option<BodyFormat> {
     if kind.is_empty() || kind.eq_ignore_ascii_case(JSON) {
-        return Some(Format::Json);
+        return Some(BodyFormat::Json);
     }
     let kind = kind.to_ascii_lowercase();
     let (of, subtype) = kind.split_once('/')?;
     if of == "application" && LINES.contains(&subtype) {
-        return Some(Format::Ndjson);
+        return Some(BodyFormat::Ndjson);
     }
     // A type with the suffix `+json` can be parsed as JSON (RFC 6839 §3.1).
     let json = (of == "text" && subtype == "json") || subtype.ends_with("+json");
-    json.then_some(Format::Json)
+    json.then_some(BodyFormat::Json)
 }
 
 fn is_utf8(charset: &str) -> bool {
@@ -192,15 +192,15 @@ mod tests {
             "application/vnd.acme.items+json",
             "application/problem+JSON ; charset=us-ascii",
         ] {
-            assert_eq!(of(json), Some(Format::Json), "{json}");
+            assert_eq!(of(json), Some(BodyFormat::Json), "{json}");
         }
         for lines in LINES {
             let kind = format!("application/{lines}");
-            assert_eq!(named(&kind), Some(Format::Ndjson), "{kind}");
+            assert_eq!(named(&kind), Some(BodyFormat::Ndjson), "{kind}");
         }
         assert_eq!(
             of("Application/NDJSON; charset=utf-8"),
-            Some(Format::Ndjson)
+            Some(BodyFormat::Ndjson)
         );
         for other in [
             "text/plain",
@@ -221,7 +221,7 @@ mod tests {
         assert!(of_headers(&unreadable).is_err());
         assert_eq!(
             of_headers(&HeaderMap::new()).ok(),
-            Some((Format::Json, None))
+            Some((BodyFormat::Json, None))
         );
     }
 

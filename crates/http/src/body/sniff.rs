@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 
 use crate::error::Problem;
 use headcount_model::BYTE_ORDER_MARK;
-use headcount_parse::{Format, Items, ParseError};
+use headcount_parse::{BodyFormat, Items, ParseError};
 
 const LINES: &str = "The body has several JSON values, like NDJSON: send one item per line with \
                      Content-Type: application/x-ndjson.";
@@ -25,7 +25,7 @@ const UTF_16: &str = "The body is UTF-16: send it in UTF-8.";
 #[cold]
 pub(crate) fn explain(
     parsed: Result<Items, ParseError>,
-    format: Format,
+    format: BodyFormat,
     body: &[u8],
 ) -> Result<Items, Problem> {
     match parsed {
@@ -44,7 +44,7 @@ pub(crate) fn explain(
 }
 
 /// Returns a hint on how to send `body`, if it looks like something other than `format`.
-fn hint(format: Format, body: &[u8]) -> Option<&'static str> {
+fn hint(format: BodyFormat, body: &[u8]) -> Option<&'static str> {
     let text = body.strip_prefix(BYTE_ORDER_MARK.as_bytes());
     match text.unwrap_or(body).trim_ascii() {
         [0x1f, 0x8b, ..] => Some(GZIP),
@@ -57,19 +57,19 @@ fn hint(format: Format, body: &[u8]) -> Option<&'static str> {
 }
 
 /// Distinguishes JSON from NDJSON by the first value and what follows.
-fn other_json(format: Format, json: &[u8]) -> Option<&'static str> {
+fn other_json(format: BodyFormat, json: &[u8]) -> Option<&'static str> {
     let is_array = json.starts_with(b"[");
     // Avoid a second parse in the common case: a large array with an invalid item.
-    if is_array && format == Format::Json {
+    if is_array && format == BodyFormat::Json {
         return None;
     }
     let mut values = serde_json::Deserializer::from_slice(json).into_iter::<IgnoredAny>();
     values.next()?.ok()?;
     let (first, rest) = json.split_at_checked(values.byte_offset())?;
     match (format, rest.trim_ascii_start().first()) {
-        (Format::Ndjson, None) if is_array || first.contains(&b'\n') => Some(DOCUMENT),
+        (BodyFormat::Ndjson, None) if is_array || first.contains(&b'\n') => Some(DOCUMENT),
         (_, Some(b'{')) if !rest.contains(&b'\n') => Some(JOINED),
-        (Format::Json, Some(b'{')) => Some(LINES),
+        (BodyFormat::Json, Some(b'{')) => Some(LINES),
         _ => None,
     }
 }
@@ -107,7 +107,7 @@ mod tests {
             (b"a,b\n{}", None, None),
             (b"'{id:5,tenant:a}'", None, None),
         ] {
-            let hints = (hint(Format::Json, body), hint(Format::Ndjson, body));
+            let hints = (hint(BodyFormat::Json, body), hint(BodyFormat::Ndjson, body));
             assert_eq!(hints, (as_json, as_lines), "{}", body.escape_ascii());
         }
     }

@@ -28,7 +28,7 @@ use crate::request::origin::AccessLimits;
 use audit::AuditLog;
 use headcount_net::{ReadHalf, Stream, WriteHalf};
 use headcount_runtime::supervisor::Supervisor;
-use receipt::Receipt;
+use receipt::ResponseReceipt;
 use rejections::Rejections;
 use tls::Certificate;
 
@@ -110,7 +110,7 @@ pub(super) struct Connection {
     /// Whether bytes of a response wait for the client to read.
     pub write_waits: AtomicBool,
     /// Whether responses have reached a client that had closed its side.
-    receipt: Receipt,
+    receipt: ResponseReceipt,
     /// The peak size of hyper's receive buffer beyond [`KEPT_BYTES_MAX`], until hyper frees it.
     buffer_bytes: AtomicUsize,
 }
@@ -180,7 +180,7 @@ impl Connection {
             answering: AtomicBool::new(false),
             has_begun: AtomicBool::new(has_begun),
             write_waits: AtomicBool::new(false),
-            receipt: Receipt::default(),
+            receipt: ResponseReceipt::default(),
             buffer_bytes: AtomicUsize::new(0),
         });
         let bytes = Bytes {

@@ -20,14 +20,14 @@ const PAUSE_MAX: Duration = Duration::from_millis(512);
 
 /// What depends on whether the responses of a connection arrive.
 #[derive(Default)]
-pub(super) struct Receipt {
+pub(super) struct ResponseReceipt {
     /// At most one for each request that the socket's buffer held when the client closed its side.
     if_refused: Mutex<Vec<Box<dyn FnOnce() + Send>>>,
     /// A failed write clears the socket's error, so the failure is kept here.
     has_failed_write: AtomicBool,
 }
 
-impl Receipt {
+impl ResponseReceipt {
     pub(super) fn if_refused(&self, action: impl FnOnce() + Send + 'static) {
         self.if_refused.lock().push(Box::new(action));
     }

@@ -21,7 +21,7 @@ use crate::body::media::Packing;
 use crate::body::memory_budget::{Client, MemoryBudget};
 use crate::request::known::{CountsParams, LIMIT, PARTIAL, PREFIX, TenantsParams};
 use crate::request::params::{QueryParams, path_segment, tenant};
-use crate::request::plain::{Head, Input};
+use crate::request::plain::{Input, PlainHead};
 use headcount_model::Partitioning;
 pub use sequence::request_sequence;
 
@@ -63,7 +63,7 @@ pub fn query(raw: &str) -> Option<Vec<(String, String)>> {
 pub fn plain_request(input: &[u8]) -> bool {
     /// More than hyper needs for two requests that are in memory.
     const POLLS_MAX: usize = 100;
-    let mut plain = Head::default();
+    let mut plain = PlainHead::default();
     let Input::Plain(body) = plain.read(input) else {
         return false;
     };

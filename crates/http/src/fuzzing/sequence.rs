@@ -19,9 +19,9 @@ use tokio::task::yield_now;
 use crate::Routes;
 use crate::connection::caller::Caller;
 use crate::request::grant::Needed;
-use crate::request::plain::Head;
+use crate::request::plain::PlainHead;
 use crate::route_table::RouteTable;
-use crate::routing::fast_path::{Answer, PlainHandler};
+use crate::routing::fast_path::{PlainHandler, PlainOutcome};
 use crate::server::serve_connection::Serving;
 
 /// In the input, this byte is not sent. The client yields to the server instead.
@@ -46,12 +46,12 @@ fn echo(method: &Method, query: &str, headers: &HeaderMap, body: Option<&[u8]>) 
 struct FrontEcho(AtomicUsize);
 
 impl PlainHandler for FrontEcho {
-    async fn answer(&self, request: &Head, body: &[u8], _: &Caller) -> Answer {
+    async fn answer(&self, request: &PlainHead, body: &[u8], _: &Caller) -> PlainOutcome {
         if request.path() != FAST_PATH {
-            return Answer::Declined;
+            return PlainOutcome::Declined;
         }
         self.0.fetch_add(1, Ordering::Relaxed);
-        Answer::Json(
+        PlainOutcome::Json(
             echo(
                 &request.method,
                 request.query(),

@@ -18,7 +18,7 @@ use super::{CounterApp, limit_wait};
 use crate::body::message::{message, receive};
 use crate::connection::caller::Caller;
 use crate::error::Problem;
-use headcount_rpc::messages::{GroupPart, GroupedQuery, Message, Outcome, ReadGroup};
+use headcount_rpc::messages::{GroupPart, GroupedQuery, Message, QueryOutcome, ReadGroup};
 use headcount_rpc::sizes::SHORT_ROWS_MAX;
 use headcount_rpc::{Answer, Grouping, ListedQuery, QueryError};
 use headcount_runtime::workers::off_workers_if;
@@ -48,7 +48,7 @@ pub(super) async fn post_group<Q: ListedQuery>(
         let is_long = answer
             .as_ref()
             .is_ok_and(|answer| Q::rows(&answer.value) > SHORT_ROWS_MAX);
-        off_workers_if(is_long, || GroupPart::new(&Outcome::from(answer)))
+        off_workers_if(is_long, || GroupPart::new(&QueryOutcome::from(answer)))
     });
     let outcomes = caller
         .unless_gone(collect(grouping, outcomes.collect()))

@@ -25,7 +25,7 @@ const NOT_PLAIN: [HeaderName; 4] = [
 /// The head of a plain request. A client mostly repeats its last one, or at least the headers, so a
 /// connection keeps it.
 #[derive(Debug, Default)]
-pub(crate) struct Head {
+pub(crate) struct PlainHead {
     /// Empty unless the other fields were parsed from them.
     bytes: Vec<u8>,
     pub method: Method,
@@ -47,7 +47,7 @@ pub(crate) enum Input<'b> {
     Other,
 }
 
-impl Head {
+impl PlainHead {
     pub(crate) fn path(&self) -> &str {
         &self.target[..self.path_bytes]
     }
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn no_state_leaks_from_an_earlier_request() {
         let with = |lines| POST.replace("Host: a", lines);
-        let mut kept = Head::default();
+        let mut kept = PlainHead::default();
         for text in [
             with("A: 1\r\nB: 2"),
             with("A: 1\r\nB: 2").replace("[]", "{}"),
@@ -214,11 +214,11 @@ mod tests {
             POST.replace("[]", "["),
             "GET /a HTTP/1.1\r\n\r\n".to_owned(),
         ] {
-            let read = |head: &mut Head| match head.read(text.as_bytes()) {
+            let read = |head: &mut PlainHead| match head.read(text.as_bytes()) {
                 Input::Other => None,
                 input => Some(format!("{input:?} {head:?}")),
             };
-            assert_eq!(read(&mut kept), read(&mut Head::default()), "{text:?}");
+            assert_eq!(read(&mut kept), read(&mut PlainHead::default()), "{text:?}");
         }
     }
 

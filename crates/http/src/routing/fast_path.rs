@@ -24,7 +24,7 @@ use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::headers::Headers;
 use crate::request::params::{QueryParams, path_segment};
-use crate::request::plain::Head;
+use crate::request::plain::PlainHead;
 use crate::response::{ResponseBody, whole};
 use crate::route_table::Fast;
 use headcount_model::PostKind;
@@ -49,7 +49,7 @@ enum FastHandler {
 }
 
 /// The outcome of a plain request.
-pub(crate) enum Answer {
+pub(crate) enum PlainOutcome {
     /// The JSON of a response with status 200 and only the usual headers.
     Json(Bytes),
     /// Any other response.
@@ -61,9 +61,9 @@ pub(crate) enum Answer {
 /// Answers the plain requests that the front reads. The fuzz target has a handler of its own.
 pub(crate) trait PlainHandler {
     /// Answers a request of `caller`, or declines it without any effect.
-    async fn answer(&self, request: &Head, body: &[u8], caller: &Caller) -> Answer;
+    async fn answer(&self, request: &PlainHead, body: &[u8], caller: &Caller) -> PlainOutcome;
 
-    /// The header that names the service, for an [`Answer::Json`].
+    /// The header that names the service, for an [`PlainOutcome::Json`].
     fn service_header(&self) -> Option<(HeaderName, HeaderValue)> {
         None
     }
@@ -123,10 +123,10 @@ impl FastPath {
         response: Response<ResponseBody>,
         info: RequestInfo,
         caller: &Caller,
-    ) -> Answer {
+    ) -> PlainOutcome {
         let mut response = Box::new(response);
         self.routes.finish(&mut response, info, caller).await;
-        Answer::Response(response)
+        PlainOutcome::Response(response)
     }
 }
 
@@ -135,14 +135,14 @@ impl PlainHandler for FastPath {
         self.routes.service_header()
     }
 
-    async fn answer(&self, request: &Head, body: &[u8], caller: &Caller) -> Answer {
+    async fn answer(&self, request: &PlainHead, body: &[u8], caller: &Caller) -> PlainOutcome {
         let routes = &self.routes;
         let method = &request.method;
         let headers = &request.headers;
         let (route, tenant) = routes.inner.index.find(method, request.path());
         let heads = Headers::of(headers);
         let Some(fast) = route.fast.filter(|_| self.takes(&heads, body, caller)) else {
-            return Answer::Declined;
+            return PlainOutcome::Declined;
         };
         let _answering = caller.answering();
         let (series, handler) = self.route(fast);
@@ -191,7 +191,7 @@ impl PlainHandler for FastPath {
         let response = match answer {
             Ok(json) if audited.is_none() && !caller.ends() => {
                 series.note(StatusCode::OK, started.elapsed());
-                return Answer::Json(json);
+                return PlainOutcome::Json(json);
             }
             Ok(json) => whole(json).map(Either::Left),
             Err(response) => response.map(Either::Right),

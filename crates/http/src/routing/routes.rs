@@ -31,7 +31,7 @@ use crate::request::grant::{Grant, Needed};
 use crate::request::headers::{Headers, is_other_page, is_own_page};
 use crate::request::origin::Foreign;
 use crate::response::{ResponseBody, SERVER};
-use crate::route_table::{Fast, Route, RouteIndex, RouteTable};
+use crate::route_table::{Fast, RouteIndex, RouteProperties, RouteTable};
 use headcount_runtime::supervisor::Ended;
 use headcount_telemetry::traced;
 
@@ -237,7 +237,7 @@ impl Routes {
     /// What the API key of a request allows.
     pub(super) fn grant(
         &self,
-        route: Route,
+        route: RouteProperties,
         headers: &HeaderMap,
         caller: &Caller,
     ) -> Result<Grant, Problem> {

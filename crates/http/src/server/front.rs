@@ -18,9 +18,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::handover::Handover;
 use crate::connection::caller::Caller;
-use crate::request::plain::{Head, Input, REQUEST_BYTES_MAX};
+use crate::request::plain::{Input, PlainHead, REQUEST_BYTES_MAX};
 use crate::response::JSON;
-use crate::routing::fast_path::{Answer, PlainHandler};
+use crate::routing::fast_path::{PlainHandler, PlainOutcome};
 use crate::routing::routes::COMMON_HEADERS;
 
 /// Maximum wait for a body after its head. Python's `http.client` writes them separately.
@@ -43,7 +43,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: PlainHandler> Front<'_, S, H> {
         mut stop: Pin<&mut impl Future<Output = ()>>,
     ) -> io::Result<Option<Handover>> {
         let mut input = Vec::with_capacity(REQUEST_BYTES_MAX);
-        let mut request = Head::default();
+        let mut request = PlainHead::default();
         let mut head = ResponseHead::default();
         // Reset only when it fires, so that a request does not touch the runtime's timers.
         let mut timer = pin!(sleep_until(deadline));
@@ -74,17 +74,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: PlainHandler> Front<'_, S, H> {
             };
             let answer = self.fast_path.answer(&request, body, self.caller);
             let (body, closes) = match answer.await {
-                Answer::Json(json) => {
+                PlainOutcome::Json(json) => {
                     head.set_json(json.len(), self.fast_path);
                     (json, false)
                 }
-                Answer::Response(response) => {
+                PlainOutcome::Response(response) => {
                     let (parts, body) = response.into_parts();
                     let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
                     head.set(&parts, body.len());
                     (body, parts.headers.contains_key(header::CONNECTION))
                 }
-                Answer::Declined => break,
+                PlainOutcome::Declined => break,
             };
             input.drain(..request.request_bytes());
             // A large body is not copied: it holds its share of the memory until it is sent.
@@ -105,7 +105,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: PlainHandler> Front<'_, S, H> {
 async fn read_body(
     stream: &mut (impl AsyncRead + Unpin),
     input: &mut Vec<u8>,
-    head: &Head,
+    head: &PlainHead,
 ) -> io::Result<bool> {
     let bytes = head.request_bytes();
     let read = async {

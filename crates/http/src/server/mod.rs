@@ -34,7 +34,7 @@ use crate::request::origin::AccessLimits;
 use crate::routing::fast_path::FastPath;
 use headcount_net::{Listener, SocketAddress};
 use headcount_runtime::supervisor::Supervisor;
-use permits::{Accepted, ConnectionPermit, ConnectionPermits};
+use permits::{AcceptedConnection, ConnectionPermit, ConnectionPermits};
 use serve_connection::Serving;
 
 /// Limits of connections.
@@ -210,8 +210,8 @@ impl Open {
     }
 
     /// Serves a connection, or closes it if its address has reached the connection limit.
-    fn add(&mut self, accepted: Accepted) {
-        let Accepted {
+    fn add(&mut self, accepted: AcceptedConnection) {
+        let AcceptedConnection {
             stream,
             address,
             mut permit,

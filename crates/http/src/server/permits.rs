@@ -22,7 +22,7 @@ pub(crate) struct ConnectionPermits {
 }
 
 /// A connection that was accepted.
-pub(crate) struct Accepted {
+pub(crate) struct AcceptedConnection {
     pub stream: Stream,
     pub address: Option<IpAddr>,
     pub permit: ConnectionPermit,
@@ -63,7 +63,7 @@ impl ConnectionPermits {
         &self,
         listener: &Listener,
         limits: ServerLimits,
-    ) -> io::Result<Accepted> {
+    ) -> io::Result<AcceptedConnection> {
         let (permit, only_probes) = tokio::select! {
             biased;
             permit = Arc::clone(&self.any).acquire_owned() => (permit, false),
@@ -74,7 +74,7 @@ impl ConnectionPermits {
         stream.set_nodelay()?;
         stream.set_unsent_max(UNSENT_BYTES_MAX)?;
         stream.set_untaken_timeout(limits.idle_timeout)?;
-        Ok(Accepted {
+        Ok(AcceptedConnection {
             stream,
             address,
             permit: ConnectionPermit::new(permit, only_probes),

@@ -17,8 +17,8 @@ mod xlsx_meter;
 
 use std::fs::File;
 
-use crate::rows::Rows;
-use crate::{Format, ReadError};
+use crate::rows::RowValidator;
+use crate::{FileFormat, FileReadError};
 
 /// The magic bytes of unsupported formats, each with advice for the user.
 const OTHERS: [(&[u8], &str); 10] = [
@@ -47,12 +47,17 @@ const OTHERS: [(&[u8], &str); 10] = [
 ];
 
 /// The format of a file that begins with `head`; `None` for text and for zip.
-pub(crate) fn detect(head: &[u8], named: Option<Format>) -> Result<Option<Format>, ReadError> {
+pub(crate) fn detect(
+    head: &[u8],
+    named: Option<FileFormat>,
+) -> Result<Option<FileFormat>, FileReadError> {
     let what = match (named, head) {
-        (Some(Format::Parquet | Format::Xlsx), _) => return Ok(named),
+        (Some(FileFormat::Parquet | FileFormat::Xlsx), _) => return Ok(named),
         (Some(_), _) => None,
         // A page header or the footer follows; text could begin with the four letters too.
-        (_, [b'P', b'A', b'R', b'1', 0x15..=0x19 | 0x26, ..]) => return Ok(Some(Format::Parquet)),
+        (_, [b'P', b'A', b'R', b'1', 0x15..=0x19 | 0x26, ..]) => {
+            return Ok(Some(FileFormat::Parquet));
+        }
         _ if head.get(256..262) == Some(b"\0ustar") => Some("a tar archive; unpack it first"),
         _ => OTHERS
             .iter()
@@ -60,7 +65,7 @@ pub(crate) fn detect(head: &[u8], named: Option<Format>) -> Result<Option<Format
             .map(|(_, what)| *what),
     };
     what.map_or(Ok(None), |what| {
-        Err(ReadError::File(format!("the file is {what}")))
+        Err(FileReadError::File(format!("the file is {what}")))
     })
 }
 
@@ -68,31 +73,35 @@ pub(crate) fn detect(head: &[u8], named: Option<Format>) -> Result<Option<Format
     not(any(feature = "parquet", feature = "xlsx")),
     expect(unused_variables, reason = "nothing reads the file")
 )]
-pub(crate) fn read(format: Format, file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+pub(crate) fn read(
+    format: FileFormat,
+    file: File,
+    rows: &mut RowValidator<'_>,
+) -> Result<(), FileReadError> {
     let read = || match format {
         #[cfg(feature = "parquet")]
-        Format::Parquet => parquet::read(file, rows),
+        FileFormat::Parquet => parquet::read(file, rows),
         #[cfg(feature = "xlsx")]
-        Format::Xlsx => xlsx::read(&file, rows),
+        FileFormat::Xlsx => xlsx::read(&file, rows),
         _ => Err(lacks_feature(format)),
     };
     // The libraries panic on some damaged files.
     let read = std::panic::catch_unwind(std::panic::AssertUnwindSafe(read));
     read.unwrap_or_else(|_| {
-        Err(ReadError::File(
+        Err(FileReadError::File(
             "the file is damaged; export it again".to_owned(),
         ))
     })
 }
 
-fn lacks_feature(format: Format) -> ReadError {
+fn lacks_feature(format: FileFormat) -> FileReadError {
     let feature = format.name();
-    let what = if format == Format::Parquet {
+    let what = if format == FileFormat::Parquet {
         "Parquet"
     } else {
         feature
     };
-    ReadError::File(format!(
+    FileReadError::File(format!(
         "the file is {what}, which needs the cargo feature {feature}: build with cargo build \
          --release --features {feature}; or export it as CSV"
     ))

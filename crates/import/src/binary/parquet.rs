@@ -15,17 +15,17 @@ use serde_json::value::RawValue;
 
 use super::parquet_pages::{self, Budget, TooLarge};
 use super::parquet_types::{
-    Detail, Meaning, any_meaning, clock, column_values, meaning, stored_times, without_zeros,
+    ColumnMeaning, Detail, any_meaning, clock, column_values, meaning, stored_times, without_zeros,
 };
 use crate::columns::{CellSource, ColumnMap};
 use crate::hint::find_columns;
 use crate::json::object;
-use crate::options::Role;
+use crate::options::ColumnRole;
 use crate::quote::shown;
 use crate::row_id::Cells;
-use crate::rows::{NO_EXPORT, Rows};
+use crate::rows::{NO_EXPORT, RowValidator};
 use crate::value::Value;
-use crate::{Format, Problem, ROW_BYTES_MAX, ReadError, Warning, unused};
+use crate::{FileFormat, FileReadError, ROW_BYTES_MAX, RowProblem, Warning, unused};
 
 /// Maximum text that is read from a row. It is twice what `--id-from-row` can hash, because a
 /// column may be read both for the hash and for its role.
@@ -34,9 +34,9 @@ const READ_BYTES_MAX: usize = 16 * ROW_BYTES_MAX;
 /// A column that is read.
 struct Wanted {
     column: usize,
-    meaning: Meaning,
+    meaning: ColumnMeaning,
     /// `None` if the column is read for the row hash, or for its currencies.
-    role: Option<Role>,
+    role: Option<ColumnRole>,
     detail: Detail,
     /// Values below this definition level are null.
     level: i16,
@@ -55,16 +55,16 @@ impl Wanted {
     }
 }
 
-pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+pub(super) fn read(file: File, rows: &mut RowValidator<'_>) -> Result<(), FileReadError> {
     let reader = SerializedFileReader::new(file.try_clone()?).map_err(damaged)?;
     let schema = reader.metadata().file_metadata().schema_descr().columns();
     let names: Vec<String> = schema.iter().map(|column| column.path().string()).collect();
     if rows.options.as_posted() {
-        return Err(ReadError::File(NO_EXPORT.to_owned()));
+        return Err(FileReadError::File(NO_EXPORT.to_owned()));
     }
-    let places = find_columns(&names, rows).map_err(ReadError::File)?;
+    let places = find_columns(&names, rows).map_err(FileReadError::File)?;
     rows.name_columns(places.labels(|at| names[at].clone()));
-    rows.begin(Format::Parquet)?;
+    rows.begin(FileFormat::Parquet)?;
     rows.note_names(1, &names)?;
     let mut wanted = wanted(schema, &names, &places, rows)?;
     if rows.options.has_id_from_row() {
@@ -107,9 +107,9 @@ fn read_group(
     file: &Arc<File>,
     group: &RowGroupMetaData,
     wanted: &[Wanted],
-    rows: &mut Rows<'_>,
-    take: impl Fn(&[Value<'static>], &mut Rows<'_>) -> Result<(), ReadError>,
-) -> Result<(), ReadError> {
+    rows: &mut RowValidator<'_>,
+    take: impl Fn(&[Value<'static>], &mut RowValidator<'_>) -> Result<(), FileReadError>,
+) -> Result<(), FileReadError> {
     let miscounted = || damaged("a column has the wrong number of rows");
     let length = usize::try_from(group.num_rows()).map_err(damaged)?;
     let budget = Budget::new(wanted.len());
@@ -137,7 +137,7 @@ fn read_group(
             respell(value, field, rows)?;
         }
         if room == 0 {
-            rows.invalid(rows.lines, &Problem::TooLong)?;
+            rows.invalid(rows.lines, &RowProblem::TooLong)?;
         } else {
             take(&values, rows)?;
         }
@@ -145,15 +145,15 @@ fn read_group(
     Ok(())
 }
 
-fn unreadable(error: ParquetError) -> ReadError {
+fn unreadable(error: ParquetError) -> FileReadError {
     match error {
-        ParquetError::External(why) if why.is::<TooLarge>() => ReadError::File(why.to_string()),
+        ParquetError::External(why) if why.is::<TooLarge>() => FileReadError::File(why.to_string()),
         error => damaged(error),
     }
 }
 
-fn damaged(error: impl std::fmt::Display) -> ReadError {
-    ReadError::File(format!(
+fn damaged(error: impl std::fmt::Display) -> FileReadError {
+    FileReadError::File(format!(
         "it can't be read as Parquet ({error}); it is cut off or damaged: copy or export it again"
     ))
 }
@@ -162,8 +162,8 @@ fn wanted(
     schema: &[ColumnDescPtr],
     names: &[String],
     places: &ColumnMap,
-    rows: &mut Rows<'_>,
-) -> Result<Vec<Wanted>, ReadError> {
+    rows: &mut RowValidator<'_>,
+) -> Result<Vec<Wanted>, FileReadError> {
     let mut wanted = Vec::new();
     for (index, parts) in places.values.iter().enumerate() {
         let role = rows.options.role(index);
@@ -180,11 +180,13 @@ fn wanted(
             let kind = &schema[column];
             let name = &names[column];
             let meaning = match (role, clock(kind)) {
-                (Role::Time, Some(clock)) if number > 0 => clock,
-                (Role::Time, _) => of_times(kind, name, rows)?,
-                (Role::Amount, _) => meaning(kind).ok_or_else(|| unusable(name, "number"))?,
-                (Role::Dimension, _) => any_meaning(kind).ok_or_else(|| unusable(name, "value"))?,
-                (Role::Id | Role::Tenant, _) => of_names(kind, name, rows)?,
+                (ColumnRole::Time, Some(clock)) if number > 0 => clock,
+                (ColumnRole::Time, _) => of_times(kind, name, rows)?,
+                (ColumnRole::Amount, _) => meaning(kind).ok_or_else(|| unusable(name, "number"))?,
+                (ColumnRole::Dimension, _) => {
+                    any_meaning(kind).ok_or_else(|| unusable(name, "value"))?
+                }
+                (ColumnRole::Id | ColumnRole::Tenant, _) => of_names(kind, name, rows)?,
             };
             let level = kind.max_def_level();
             wanted.push(Wanted {
@@ -200,7 +202,7 @@ fn wanted(
 }
 
 /// Every column, for the hash of the rows.
-fn all_columns(schema: &[ColumnDescPtr], names: &[String]) -> Result<Vec<Wanted>, ReadError> {
+fn all_columns(schema: &[ColumnDescPtr], names: &[String]) -> Result<Vec<Wanted>, FileReadError> {
     let all = schema.iter().enumerate().map(|(column, kind)| {
         let unusable = || unusable(&names[column], "value, which --id-from-row needs, in");
         Wanted::stored(column, kind).ok_or_else(unusable)
@@ -213,9 +215,10 @@ fn all_columns(schema: &[ColumnDescPtr], names: &[String]) -> Result<Vec<Wanted>
 fn respell(
     value: &mut Value<'static>,
     wanted: &Wanted,
-    rows: &mut Rows<'_>,
-) -> Result<(), ReadError> {
-    let (Meaning::Json | Meaning::Decimal(1..), Value::Text(stored)) = (wanted.meaning, &*value)
+    rows: &mut RowValidator<'_>,
+) -> Result<(), FileReadError> {
+    let (ColumnMeaning::Json | ColumnMeaning::Decimal(1..), Value::Text(stored)) =
+        (wanted.meaning, &*value)
     else {
         return Ok(());
     };
@@ -223,14 +226,14 @@ fn respell(
         return Ok(());
     };
     let read = match wanted.meaning {
-        Meaning::Json => match serde_json::from_str::<&RawValue>(text) {
+        ColumnMeaning::Json => match serde_json::from_str::<&RawValue>(text) {
             Ok(json) => object::of_role(json.get(), role),
             // Writers don't validate the type, and invalid JSON needs no unquoting.
             Err(_) => return Ok(()),
         },
         _ => Value::Text(without_zeros(text).as_bytes().into()),
     };
-    if wanted.detail == Detail::Item && role != Role::Time && read.filled() != Some(stored) {
+    if wanted.detail == Detail::Item && role != ColumnRole::Time && read.filled() != Some(stored) {
         rows.warn(rows.lines, Warning::Respelt, stored)?;
     }
     *value = read.into_owned();
@@ -248,10 +251,10 @@ fn has_times(column: &ColumnDescriptor, name: &str) -> bool {
 fn of_names(
     column: &ColumnDescriptor,
     name: &str,
-    rows: &mut Rows<'_>,
-) -> Result<Meaning, ReadError> {
+    rows: &mut RowValidator<'_>,
+) -> Result<ColumnMeaning, FileReadError> {
     let meaning = meaning(column).ok_or_else(|| unusable(name, "text, number or UUID"))?;
-    if meaning == Meaning::Float {
+    if meaning == ColumnMeaning::Float {
         rows.warn(1, Warning::Float, name.as_bytes())?;
     }
     Ok(meaning)
@@ -261,8 +264,8 @@ fn of_names(
 fn of_times(
     column: &ColumnDescriptor,
     name: &str,
-    rows: &mut Rows<'_>,
-) -> Result<Meaning, ReadError> {
+    rows: &mut RowValidator<'_>,
+) -> Result<ColumnMeaning, FileReadError> {
     let zone = rows
         .options
         .time
@@ -278,9 +281,9 @@ fn of_times(
     Ok(found)
 }
 
-fn unusable(column: &str, kinds: &str) -> ReadError {
+fn unusable(column: &str, kinds: &str) -> FileReadError {
     let name = shown(column);
-    ReadError::File(format!(
+    FileReadError::File(format!(
         "the column {name} is not one {kinds} a row; export it as text"
     ))
 }

@@ -29,7 +29,7 @@ pub(super) type Values = Box<dyn FnMut(&mut usize) -> Result<Option<Value<'stati
 
 /// What the stored numbers or bytes of a column mean.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Meaning {
+pub(super) enum ColumnMeaning {
     Plain,
     Float,
     Unsigned,
@@ -60,17 +60,17 @@ pub(super) enum Detail {
 }
 
 /// The meaning of a column that is read for a dimension or for the row hash.
-pub(super) fn any_meaning(column: &ColumnDescriptor) -> Option<Meaning> {
+pub(super) fn any_meaning(column: &ColumnDescriptor) -> Option<ColumnMeaning> {
     let is_boolean = column.physical_type() == Type::BOOLEAN && column.max_rep_level() == 0;
     let found = stored_times(column).or_else(|| clock(column));
     found
         .or_else(|| meaning(column))
-        .or(is_boolean.then_some(Meaning::Plain))
+        .or(is_boolean.then_some(ColumnMeaning::Plain))
 }
 
 /// The meaning of a column of times of day.
-pub(super) fn clock(column: &ColumnDescriptor) -> Option<Meaning> {
-    Some(Meaning::Clock(
+pub(super) fn clock(column: &ColumnDescriptor) -> Option<ColumnMeaning> {
+    Some(ColumnMeaning::Clock(
         match (column.converted_type(), column.logical_type_ref()) {
             _ if column.max_rep_level() > 0 => return None,
             (_, Some(LogicalType::Time(clock))) => per_second(&clock.unit),
@@ -90,8 +90,8 @@ fn per_second(unit: &TimeUnit) -> i64 {
 }
 
 /// The meaning of a column with a date or timestamp type.
-pub(super) fn stored_times(column: &ColumnDescriptor) -> Option<Meaning> {
-    let time = |per_second, is_utc| Some(Meaning::Time { per_second, is_utc });
+pub(super) fn stored_times(column: &ColumnDescriptor) -> Option<ColumnMeaning> {
+    let time = |per_second, is_utc| Some(ColumnMeaning::Time { per_second, is_utc });
     match (column.converted_type(), column.logical_type_ref()) {
         _ if column.max_rep_level() > 0 => None,
         (_, Some(LogicalType::Timestamp(timestamp))) => {
@@ -99,7 +99,7 @@ pub(super) fn stored_times(column: &ColumnDescriptor) -> Option<Meaning> {
         }
         (ConvertedType::TIMESTAMP_MILLIS, _) => time(1_000, true),
         (ConvertedType::TIMESTAMP_MICROS, _) => time(1_000_000, true),
-        (ConvertedType::DATE, _) => Some(Meaning::Date),
+        (ConvertedType::DATE, _) => Some(ColumnMeaning::Date),
         // Spark writes INT96 in UTC; Impala and pandas write local time.
         _ if column.physical_type() == Type::INT96 => time(1, false),
         _ => None,
@@ -116,7 +116,7 @@ fn time((seconds, nanoseconds): (i64, i32), is_utc: bool) -> Value<'static> {
 }
 
 /// `None` for lists, times and other values without a canonical text form.
-pub(super) fn meaning(column: &ColumnDescriptor) -> Option<Meaning> {
+pub(super) fn meaning(column: &ColumnDescriptor) -> Option<ColumnMeaning> {
     use ConvertedType::{
         DATE, DECIMAL, INTERVAL, TIME_MICROS, TIME_MILLIS, TIMESTAMP_MICROS, TIMESTAMP_MILLIS,
     };
@@ -134,14 +134,14 @@ pub(super) fn meaning(column: &ColumnDescriptor) -> Option<Meaning> {
             {
                 return None;
             }
-            (_, DECIMAL, _) => Meaning::Decimal(column.type_scale().try_into().ok()?),
-            (.., Some(LogicalType::Uuid)) => Meaning::Uuid,
-            (_, ConvertedType::JSON, _) | (.., Some(LogicalType::Json)) => Meaning::Json,
-            (Type::FLOAT | Type::DOUBLE, ..) => Meaning::Float,
+            (_, DECIMAL, _) => ColumnMeaning::Decimal(column.type_scale().try_into().ok()?),
+            (.., Some(LogicalType::Uuid)) => ColumnMeaning::Uuid,
+            (_, ConvertedType::JSON, _) | (.., Some(LogicalType::Json)) => ColumnMeaning::Json,
+            (Type::FLOAT | Type::DOUBLE, ..) => ColumnMeaning::Float,
             (Type::INT32 | Type::INT64, ..) if column.sort_order() == SortOrder::UNSIGNED => {
-                Meaning::Unsigned
+                ColumnMeaning::Unsigned
             }
-            _ => Meaning::Plain,
+            _ => ColumnMeaning::Plain,
         },
     )
 }
@@ -149,7 +149,7 @@ pub(super) fn meaning(column: &ColumnDescriptor) -> Option<Meaning> {
 /// The values of a column. Those below the definition level `level` are null.
 pub(super) fn column_values(
     (reader, pace): (ColumnReader, Arc<Pace>),
-    meaning: Meaning,
+    meaning: ColumnMeaning,
     level: i16,
     detail: Detail,
 ) -> Values {
@@ -203,13 +203,15 @@ fn digits(digits: String, detail: Detail) -> Value<'static> {
     }
 }
 
-fn integer(signed: i64, unsigned: u64, meaning: Meaning, detail: Detail) -> Value<'static> {
+fn integer(signed: i64, unsigned: u64, meaning: ColumnMeaning, detail: Detail) -> Value<'static> {
     match meaning {
-        Meaning::Unsigned => digits(unsigned.to_string(), detail),
-        Meaning::Decimal(places) => digits(decimal(&signed.into(), places.into()), detail),
-        Meaning::Date => time((signed.saturating_mul(DAY_SECONDS), 0), false),
-        Meaning::Time { per_second, is_utc } => time(split(signed, per_second, detail), is_utc),
-        Meaning::Clock(per_second) => {
+        ColumnMeaning::Unsigned => digits(unsigned.to_string(), detail),
+        ColumnMeaning::Decimal(places) => digits(decimal(&signed.into(), places.into()), detail),
+        ColumnMeaning::Date => time((signed.saturating_mul(DAY_SECONDS), 0), false),
+        ColumnMeaning::Time { per_second, is_utc } => {
+            time(split(signed, per_second, detail), is_utc)
+        }
+        ColumnMeaning::Clock(per_second) => {
             let (seconds, nanoseconds) = split(signed, per_second, detail);
             let clock = Time::midnight().checked_add(SignedDuration::new(seconds, nanoseconds));
             clock.map_or(Value::Unusable("is no time of day"), |clock| {
@@ -220,18 +222,18 @@ fn integer(signed: i64, unsigned: u64, meaning: Meaning, detail: Detail) -> Valu
     }
 }
 
-fn bytes(bytes: &[u8], room: &mut usize, meaning: Meaning, detail: Detail) -> Value<'static> {
+fn bytes(bytes: &[u8], room: &mut usize, meaning: ColumnMeaning, detail: Detail) -> Value<'static> {
     *room = room.saturating_sub(bytes.len());
     match meaning {
         _ if *room == 0 => Value::Null,
-        Meaning::Decimal(_) if bytes.len() > DECIMAL_BYTES_MAX => {
+        ColumnMeaning::Decimal(_) if bytes.len() > DECIMAL_BYTES_MAX => {
             Value::Unusable("is a decimal of more than 2,400 digits; export it as text")
         }
-        Meaning::Decimal(places) => digits(
+        ColumnMeaning::Decimal(places) => digits(
             decimal(&BigInt::from_signed_bytes_be(bytes), places.into()),
             detail,
         ),
-        Meaning::Uuid => text(uuid(bytes)),
+        ColumnMeaning::Uuid => text(uuid(bytes)),
         _ => Value::Text(bytes.to_vec().into()),
     }
 }

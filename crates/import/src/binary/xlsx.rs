@@ -13,19 +13,19 @@ use jiff::Unit;
 use jiff::civil::Time;
 
 use super::float::{number, shortest};
-use super::xlsx_meter::{Metered, Step};
+use super::xlsx_meter::{Metered, XlsxStep};
 use crate::amount::{ONE_CURRENCY, currency_of_format};
 use crate::archive::Archive;
 use crate::columns::ColumnMap;
 use crate::names::is_named;
-use crate::options::Role;
+use crate::options::ColumnRole;
 use crate::quote::{listed, shown};
-use crate::rows::Rows;
-use crate::table::Record;
+use crate::rows::RowValidator;
+use crate::table::TableRecord;
 use crate::table::header::{self, Header, SEARCHED_MAX};
 use crate::time::{Epoch, Moment, standard};
 use crate::value::{NOT_TEXT, Value};
-use crate::{Format, Options, Problem, ROW_BYTES_MAX, ReadError};
+use crate::{FileFormat, FileReadError, ImportOptions, ROW_BYTES_MAX, RowProblem};
 
 /// Excel keeps 15 digits of a number.
 const EXACT_BELOW: f64 = 1e15;
@@ -51,7 +51,7 @@ const UNCALCULATED: &str = "has formulas whose stored result is 0, as pandas and
 
 struct Workbook<'f> {
     xlsx: Xlsx<BufReader<Metered<'f>>>,
-    step: &'f Cell<Step>,
+    step: &'f Cell<XlsxStep>,
     /// The cells that have been read, of all sheets.
     cells: usize,
 }
@@ -88,15 +88,15 @@ impl Formulas {
 
     /// The line of the first formula that seems never to have been calculated. Amounts and
     /// dimensions are often 0, so all their results must be.
-    fn uncalculated(&self, role: Role) -> Option<u64> {
+    fn uncalculated(&self, role: ColumnRole) -> Option<u64> {
         (self.zero).filter(|_| !self.has_result || self.has_two_zeros && !role.takes_stored())
     }
 }
 
-pub(super) fn read(file: &File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+pub(super) fn read(file: &File, rows: &mut RowValidator<'_>) -> Result<(), FileReadError> {
     // The library has the better message for a file that is no zip archive.
     let texts = Archive::open(file).map(|mut archive| archive.starts_of("sharedstrings.xml"));
-    let step = &Cell::new(Step::Opening);
+    let step = &Cell::new(XlsxStep::Opening);
     let metered = Metered::new(file, step, texts.unwrap_or_default());
     let read = Xlsx::new(BufReader::new(metered)).map_err(damaged);
     let read = read.and_then(|xlsx| {
@@ -110,12 +110,12 @@ pub(super) fn read(file: &File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
         )
     });
     match step.get() {
-        Step::Refused(why) => Err(ReadError::File(why.to_owned())),
+        XlsxStep::Refused(why) => Err(FileReadError::File(why.to_owned())),
         _ => read,
     }
 }
 
-fn read_sheet(book: &mut Workbook<'_>, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+fn read_sheet(book: &mut Workbook<'_>, rows: &mut RowValidator<'_>) -> Result<(), FileReadError> {
     let options = rows.options;
     let (sheet, first, above) = choose(book, rows)?;
     let (mut header, skipped) = if options.no_header {
@@ -124,7 +124,7 @@ fn read_sheet(book: &mut Workbook<'_>, rows: &mut Rows<'_>) -> Result<(), ReadEr
         (Header::first(&first, &above, rows)?, first.line)
     };
     rows.detected.sheet = Some(sheet.clone());
-    rows.begin(Format::Xlsx)?;
+    rows.begin(FileFormat::Xlsx)?;
     if let Some(times) = &mut rows.times {
         times.set_epoch(epoch(book, options));
     }
@@ -135,14 +135,16 @@ fn read_sheet(book: &mut Workbook<'_>, rows: &mut Rows<'_>) -> Result<(), ReadEr
     each_row(book, &sheet, skipped, options, &mut |record, extras| {
         rows.lines = record.line;
         if extras.is_too_long {
-            return rows.invalid(record.line, &Problem::TooLong).map(|()| true);
+            return rows
+                .invalid(record.line, &RowProblem::TooLong)
+                .map(|()| true);
         }
         // A sheet does not store the empty cells at the end of a row.
         (record.len()..header.width).for_each(|_| record.end_cell());
         if header.absorbs(record, rows)? {
             return Ok(true);
         }
-        let value = |at: usize, role: Role| {
+        let value = |at: usize, role: ColumnRole| {
             let other = extras.value(at, role);
             other.unwrap_or_else(|| Value::Text(record.cell(at).into()))
         };
@@ -153,7 +155,7 @@ fn read_sheet(book: &mut Workbook<'_>, rows: &mut Rows<'_>) -> Result<(), ReadEr
                 found.for_each(|(_, is_zero)| formulas.add(record.line, *is_zero));
             }
             if rows.options.meters() > 0 && tenants.len() < SHEET_ROWS_MAX {
-                let tenant = header.places.cells_of(Role::Tenant).next();
+                let tenant = header.places.cells_of(ColumnRole::Tenant).next();
                 let hash = hasher.hash_one(tenant.map(|at| record.cell(at)));
                 tenants.push((record.line, hash));
             }
@@ -165,7 +167,7 @@ fn read_sheet(book: &mut Workbook<'_>, rows: &mut Rows<'_>) -> Result<(), ReadEr
             .uncalculated(role)
             .filter(|_| !options.is_literal(b"0"))
         {
-            return Err(ReadError::Line(
+            return Err(FileReadError::Line(
                 line,
                 format!("{} {UNCALCULATED}", shown(name)),
             ));
@@ -185,9 +187,9 @@ fn check_currencies(
     sheet: &str,
     places: &ColumnMap,
     tenants: &[(u64, u64)],
-) -> Result<(), ReadError> {
-    let amounts = Vec::from_iter(places.cells_of(Role::Amount));
-    book.step.set(Step::NextCell);
+) -> Result<(), FileReadError> {
+    let amounts = Vec::from_iter(places.cells_of(ColumnRole::Amount));
+    book.step.set(XlsxStep::NextCell);
     let mut cells = book.xlsx.worksheet_cells_reader(sheet).map_err(damaged)?;
     let formats = cells
         .styles()
@@ -202,7 +204,7 @@ fn check_currencies(
         return Ok(());
     }
     // The first pass has measured every cell, and this one skips many of them in one call.
-    book.step.set(Step::Measured);
+    book.step.set(XlsxStep::Measured);
     let mut firsts = HashMap::new();
     while let Some((row, column, style)) = cells.next_style_id().map_err(damaged)? {
         let line = u64::from(row) + 1;
@@ -221,7 +223,7 @@ fn check_currencies(
                 "the tenant has the currency {currency}, but {first} on line {its_line}; \
                  {ONE_CURRENCY}"
             );
-            return Err(ReadError::Line(line, why));
+            return Err(FileReadError::Line(line, why));
         }
     }
     Ok(())
@@ -229,7 +231,7 @@ fn check_currencies(
 
 impl Extras {
     /// Appends a cell to `record`. `stored` is its value as an amount or a dimension.
-    fn add(&mut self, record: &mut Record, value: Value<'_>, stored: Option<Value<'static>>) {
+    fn add(&mut self, record: &mut TableRecord, value: Value<'_>, stored: Option<Value<'static>>) {
         let column = record.len();
         self.stored.extend(stored.map(|value| (column, value)));
         let other = match value {
@@ -265,12 +267,12 @@ impl Extras {
     }
 
     /// The typed value of a cell for `role`; `None` if the record's text applies.
-    fn value(&self, column: usize, role: Role) -> Option<Value<'static>> {
+    fn value(&self, column: usize, role: ColumnRole) -> Option<Value<'static>> {
         let is_computed = || self.formulas.iter().any(|(at, _)| *at == column);
         match in_column(&self.stored, column).filter(|_| role.takes_stored()) {
             // Digits beyond the 15 that the sheet shows are floating-point noise.
             Some(Value::Number(text) | Value::Rounded(text))
-                if role == Role::Amount && is_computed() =>
+                if role == ColumnRole::Amount && is_computed() =>
             {
                 let shown = text
                     .parse()
@@ -287,7 +289,7 @@ fn in_column(cells: &[(usize, Value<'static>)], column: usize) -> Option<Value<'
     Some(cells[at.ok()?].1.clone())
 }
 
-fn epoch(book: &Workbook<'_>, options: &Options) -> Epoch {
+fn epoch(book: &Workbook<'_>, options: &ImportOptions) -> Epoch {
     let mut epoch = if book.xlsx.has_1904_epoch() {
         Epoch::OF_1904
     } else {
@@ -297,8 +299,8 @@ fn epoch(book: &Workbook<'_>, options: &Options) -> Epoch {
     epoch
 }
 
-fn damaged(error: XlsxError) -> ReadError {
-    ReadError::File(format!(
+fn damaged(error: XlsxError) -> FileReadError {
+    FileReadError::File(format!(
         "it can't be read as xlsx ({error}); save it as xlsx or CSV"
     ))
 }
@@ -306,8 +308,8 @@ fn damaged(error: XlsxError) -> ReadError {
 /// The only sheet with the wanted columns, its header or first row, and the preceding records.
 fn choose(
     book: &mut Workbook<'_>,
-    rows: &Rows<'_>,
-) -> Result<(String, Record, Vec<Record>), ReadError> {
+    rows: &RowValidator<'_>,
+) -> Result<(String, TableRecord, Vec<TableRecord>), FileReadError> {
     let sheets = book
         .xlsx
         .sheets_metadata()
@@ -319,13 +321,13 @@ fn choose(
     let sheets: Vec<String> = sheets.map(|sheet| sheet.name.clone()).collect();
     if sheets.is_empty() {
         let all = listed(&book.xlsx.sheet_names());
-        return Err(ReadError::File(format!(
+        return Err(FileReadError::File(format!(
             "--sheet must name one of its sheets: {all}"
         )));
     }
     if sheets.len() > SHEETS_MAX {
         let why = format!("it has more than {SHEETS_MAX} sheets; name one with --sheet");
-        return Err(ReadError::File(why));
+        return Err(FileReadError::File(why));
     }
     let mut chosen = None;
     let mut fitting = Vec::new();
@@ -348,7 +350,7 @@ fn choose(
             "the sheets {} have the columns; load each with --sheet",
             listed(&fitting)
         );
-        return Err(ReadError::File(why));
+        return Err(FileReadError::File(why));
     }
     chosen.ok_or_else(|| header::not_found(others.iter(), rows))
 }
@@ -357,8 +359,8 @@ fn choose(
 fn top(
     book: &mut Workbook<'_>,
     sheet: &str,
-    rows: &Rows<'_>,
-) -> Result<(Option<Record>, Vec<Record>), ReadError> {
+    rows: &RowValidator<'_>,
+) -> Result<(Option<TableRecord>, Vec<TableRecord>), FileReadError> {
     let mut first = None;
     let mut above = Vec::new();
     let options = rows.options;
@@ -370,8 +372,8 @@ fn top(
         &mut |record, extras| {
             if rows.options.no_header || header::has_columns(record, rows) {
                 if extras.is_too_long {
-                    let why = format!("the first row is {}; shorten it", Problem::TooLong);
-                    return Err(ReadError::Line(record.line, why));
+                    let why = format!("the first row is {}; shorten it", RowProblem::TooLong);
+                    return Err(FileReadError::Line(record.line, why));
                 }
                 first = Some(record.clone());
             } else {
@@ -388,17 +390,17 @@ fn each_row(
     book: &mut Workbook<'_>,
     sheet: &str,
     skipped: u64,
-    options: &Options,
-    take: &mut impl FnMut(&mut Record, &Extras) -> Result<bool, ReadError>,
-) -> Result<(), ReadError> {
+    options: &ImportOptions,
+    take: &mut impl FnMut(&mut TableRecord, &Extras) -> Result<bool, FileReadError>,
+) -> Result<(), FileReadError> {
     let epoch = epoch(book, options);
-    book.step.set(Step::NextCell);
+    book.step.set(XlsxStep::NextCell);
     let mut cells = book.xlsx.worksheet_cells_reader(sheet).map_err(damaged)?;
-    let mut record = Record::default();
+    let mut record = TableRecord::default();
     let mut extras = Extras::default();
     let mut formula_bytes = 0;
     loop {
-        book.step.set(Step::NextCell);
+        book.step.set(XlsxStep::NextCell);
         let cell = cells.next_cell_with_formula().map_err(damaged)?;
         let line = cell.as_ref().map(|cell| u64::from(cell.pos.0) + 1);
         if line != Some(record.line) {
@@ -410,7 +412,7 @@ fn each_row(
             if book.cells > CELLS_MAX {
                 let why = "the rows span more than a billion cells; delete the stray cells far to \
                            the right, or save the sheet as CSV";
-                return Err(ReadError::Line(record.line, why.to_owned()));
+                return Err(FileReadError::Line(record.line, why.to_owned()));
             }
             record.clear();
             extras.clear();
@@ -430,7 +432,7 @@ fn each_row(
             formula_bytes += formula.len() * usize::from(formula.len() > SHORT_FORMULA_BYTES);
             if formula_bytes > LONG_FORMULAS_BYTES_MAX {
                 let why = "the long formulas have more than 128 MiB; save the sheet as CSV";
-                return Err(ReadError::Line(line, why.to_owned()));
+                return Err(FileReadError::Line(line, why.to_owned()));
             }
         }
         let stored = options.readings.as_ref().and_then(|_| stored(&cell.value));

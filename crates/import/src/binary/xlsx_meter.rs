@@ -38,7 +38,7 @@ const HUGE_CELL: &str = "a cell unpacks to more than 32 MiB; shorten it";
 
 /// What the library is reading. The caller of the library keeps it up to date.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Step {
+pub(super) enum XlsxStep {
     /// The parts that stay in memory: texts, styles, and the list of sheets.
     Opening,
     /// A cell of which nothing has been read yet.
@@ -54,7 +54,7 @@ pub(super) enum Step {
 pub(super) struct Metered<'f> {
     file: &'f File,
     position: u64,
-    step: &'f Cell<Step>,
+    step: &'f Cell<XlsxStep>,
     /// Where the packed bytes of the shared texts begin.
     texts: Vec<u64>,
     /// Where the packed bytes of the current part begin. The library seeks there to open a part.
@@ -130,7 +130,7 @@ impl Size {
 type Measure = fn(&mut Size, &[u8]) -> Result<(), &'static str>;
 
 impl<'f> Metered<'f> {
-    pub(super) fn new(file: &'f File, step: &'f Cell<Step>, texts: Vec<u64>) -> Self {
+    pub(super) fn new(file: &'f File, step: &'f Cell<XlsxStep>, texts: Vec<u64>) -> Self {
         Self {
             file,
             position: 0,
@@ -146,22 +146,22 @@ impl<'f> Metered<'f> {
     fn check(&mut self, end: u64) -> io::Result<()> {
         match self.step.get() {
             // Measure the whole part at once, so that a refusal takes no memory.
-            Step::Opening if self.position != self.start => Ok(()),
-            Step::Opening if self.texts.contains(&self.start) => {
+            XlsxStep::Opening if self.position != self.start => Ok(()),
+            XlsxStep::Opening if self.texts.contains(&self.start) => {
                 self.unpack(u64::MAX, Size::add_to_texts)
             }
-            Step::Opening => self.unpack(u64::MAX, Size::add_to_part),
-            Step::NextCell => {
-                self.step.set(Step::Cell(self.position));
+            XlsxStep::Opening => self.unpack(u64::MAX, Size::add_to_part),
+            XlsxStep::NextCell => {
+                self.step.set(XlsxStep::Cell(self.position));
                 self.size = Size::default();
                 Ok(())
             }
-            Step::Cell(began) => {
+            XlsxStep::Cell(began) => {
                 self.unpack(began, |_, _| Ok(()))?;
                 self.unpack(end, Size::add_to_cell)
             }
-            Step::Measured => Ok(()),
-            Step::Refused(why) => Err(io::Error::other(why)),
+            XlsxStep::Measured => Ok(()),
+            XlsxStep::Refused(why) => Err(io::Error::other(why)),
         }
     }
 
@@ -183,7 +183,7 @@ impl<'f> Metered<'f> {
                 return Ok(());
             }
             if let Err(why) = measure(&mut self.size, block) {
-                self.step.set(Step::Refused(why));
+                self.step.set(XlsxStep::Refused(why));
                 return Err(io::Error::other(why));
             }
         }
@@ -205,8 +205,8 @@ impl Seek for Metered<'_> {
         self.position = ReadAt::new(self.file, self.position).seek(to)?;
         if to != SeekFrom::Current(0) {
             (self.start, self.unpacker, self.size) = (self.position, None, Size::default());
-            if let Step::Cell(_) = self.step.get() {
-                self.step.set(Step::NextCell);
+            if let XlsxStep::Cell(_) = self.step.get() {
+                self.step.set(XlsxStep::NextCell);
             }
         }
         Ok(self.position)

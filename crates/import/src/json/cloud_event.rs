@@ -6,19 +6,19 @@
 use headcount_parse::parse_cloud_event;
 use jiff::Timestamp;
 
-use super::object::{Members, find};
-use crate::options::Role;
-use crate::rows::Rows;
+use super::object::{ObjectMembers, find};
+use crate::options::ColumnRole;
+use crate::rows::RowValidator;
 use crate::value::Value;
-use crate::{Options, Problem, ReadError, Warning};
+use crate::{FileReadError, ImportOptions, RowProblem, Warning};
 
 #[inline]
-pub(super) fn is_one(object: &Members<'_>) -> bool {
+pub(super) fn is_one(object: &ObjectMembers<'_>) -> bool {
     object.iter().any(|(name, _)| **name == *b"specversion")
 }
 
 /// Whether the flags select only the attributes that `POST /events` reads.
-pub(super) fn is_allowed(options: &Options) -> bool {
+pub(super) fn is_allowed(options: &ImportOptions) -> bool {
     let time = options.time.as_ref();
     options.id_column.as_deref().is_none_or(|name| name == "id")
         && options.tenant_column.is_none()
@@ -27,10 +27,14 @@ pub(super) fn is_allowed(options: &Options) -> bool {
 }
 
 /// The id or the tenant of a CloudEvent that is a reading; `None` if a flag names another field.
-pub(super) fn key<'j>(object: &Members<'j>, role: Role, rows: &Rows<'_>) -> Option<Value<'j>> {
+pub(super) fn key<'j>(
+    object: &ObjectMembers<'j>,
+    role: ColumnRole,
+    rows: &RowValidator<'_>,
+) -> Option<Value<'j>> {
     let attribute = |name| find(object, name, role);
     match role {
-        Role::Id if rows.wanted[0] == "id" => {
+        ColumnRole::Id if rows.wanted[0] == "id" => {
             let source = attribute("source");
             let id = attribute("id");
             Some(match (source.filled(), id.filled()) {
@@ -41,21 +45,27 @@ pub(super) fn key<'j>(object: &Members<'j>, role: Role, rows: &Rows<'_>) -> Opti
                 _ => Value::Unusable("of a CloudEvent needs a source, without a space"),
             })
         }
-        Role::Tenant if rows.options.tenant_column.is_none() => Some(match attribute("subject") {
-            Value::Missing => Value::Unusable(
-                "of a CloudEvent is its subject, which is missing; use --tenant or --tenant-column",
-            ),
-            subject => subject,
-        }),
+        ColumnRole::Tenant if rows.options.tenant_column.is_none() => {
+            Some(match attribute("subject") {
+                Value::Missing => Value::Unusable(
+                    "of a CloudEvent is its subject, which is missing; use --tenant or --tenant-column",
+                ),
+                subject => subject,
+            })
+        }
         _ => None,
     }
 }
 
-pub(super) fn take(line: u64, json: &str, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+pub(super) fn take(
+    line: u64,
+    json: &str,
+    rows: &mut RowValidator<'_>,
+) -> Result<(), FileReadError> {
     let now = Timestamp::now().as_second();
     let event = match parse_cloud_event(json, now) {
         Ok(event) => event,
-        Err(why) => return rows.invalid(line, &Problem::CloudEvent(why)),
+        Err(why) => return rows.invalid(line, &RowProblem::CloudEvent(why)),
     };
     if rows.is_null(1, &Value::Text(event.tenant.as_bytes().into())) {
         return rows.null();

@@ -5,16 +5,18 @@
 //! row rules out the array.
 
 use super::cloud_event;
-use super::object::{self, Members, find, members, not_an_object, objects, only_array, paths};
+use super::object::{
+    self, ObjectMembers, find, members, not_an_object, objects, only_array, paths,
+};
 use super::posted;
 use super::reading::{self, More};
 use super::wanted::{is_row, missing};
 use crate::columns::names_of;
-use crate::options::Role;
-use crate::rows::Rows;
+use crate::options::ColumnRole;
+use crate::rows::RowValidator;
 use crate::source::Earlier;
 use crate::value::Value;
-use crate::{Problem, ReadError, Warning};
+use crate::{FileReadError, RowProblem, Warning};
 
 /// Maximum number of fields that every row needs: id, tenant and time.
 const WANTED_MAX: usize = 3;
@@ -32,11 +34,11 @@ enum Plain {
 
 /// The wanted fields of a file's rows.
 #[derive(Default)]
-pub(super) struct Fields {
+pub(super) struct WantedFields {
     /// For each field, whether any row had it.
     seen: [bool; WANTED_MAX],
     /// Per field, the error if no row has it: with `--null`, a mistyped name would skip every row.
-    unseen: [Option<ReadError>; WANTED_MAX],
+    unseen: [Option<FileReadError>; WANTED_MAX],
     more: More,
     plain: Plain,
     /// Whether an object outside a wrapper's array was itself a row, valid or not.
@@ -45,14 +47,14 @@ pub(super) struct Fields {
     pub is_inside: bool,
 }
 
-impl Fields {
+impl WantedFields {
     /// Processes a row or, if the object is a wrapper, returns its array of rows.
     pub(super) fn take<'j>(
         &mut self,
         line: u64,
         json: &'j [u8],
-        rows: &mut Rows<'_>,
-    ) -> Result<Option<&'j str>, ReadError> {
+        rows: &mut RowValidator<'_>,
+    ) -> Result<Option<&'j str>, FileReadError> {
         let Ok(json) = str::from_utf8(json) else {
             return rows.invalid(line, &rows.not_text()).map(|()| None);
         };
@@ -72,7 +74,7 @@ impl Fields {
         rows.context.is_cloud_event = is_cloud_event && rows.options.readings.is_some();
         (rows.context.revision, rows.context.has_invalid_revision) = (None, false);
         if rows.context.is_cloud_event {
-            rows.note_revision(&find(&object, "revision", Role::Id));
+            rows.note_revision(&find(&object, "revision", ColumnRole::Id));
             return self.take_plain(line, &object, rows).map(|()| None);
         } else if is_cloud_event {
             if self.takes_cloud_event(&object, rows)? {
@@ -94,9 +96,9 @@ impl Fields {
     fn take_plain(
         &mut self,
         line: u64,
-        object: &Members<'_>,
-        rows: &mut Rows<'_>,
-    ) -> Result<(), ReadError> {
+        object: &ObjectMembers<'_>,
+        rows: &mut RowValidator<'_>,
+    ) -> Result<(), FileReadError> {
         let has_values = posted::has_values(object);
         if has_values {
             rows.take_for_readings();
@@ -126,9 +128,9 @@ impl Fields {
                 let needs_time =
                     time == Some(at) && !(0..at).any(|key| rows.is_null(key, &values[key]));
                 if rows.options.nulls.is_empty() || needs_time {
-                    return rows.invalid(line, &Problem::NoField(why));
+                    return rows.invalid(line, &RowProblem::NoField(why));
                 }
-                self.unseen[at] = Some(ReadError::Line(line, why));
+                self.unseen[at] = Some(FileReadError::Line(line, why));
             }
         }
         let more = self.more.find(object, rows);
@@ -158,7 +160,7 @@ impl Fields {
     }
 
     /// Whether the file has no known plain row, so that CloudEvents and wrappers are recognised.
-    fn lacks_plain_rows(&mut self, rows: &mut Rows<'_>) -> Result<bool, ReadError> {
+    fn lacks_plain_rows(&mut self, rows: &mut RowValidator<'_>) -> Result<bool, FileReadError> {
         if self.plain == Plain::NotAsked {
             self.plain = match rows.has_plain_rows()? {
                 Some(true) => Plain::Some,
@@ -171,12 +173,14 @@ impl Fields {
 
     fn takes_cloud_event(
         &mut self,
-        object: &Members<'_>,
-        rows: &mut Rows<'_>,
-    ) -> Result<bool, ReadError> {
+        object: &ObjectMembers<'_>,
+        rows: &mut RowValidator<'_>,
+    ) -> Result<bool, FileReadError> {
         let may_be_plain = !self.is_inside
             && self.plain != Plain::None
-            && find(object, "tenant", Role::Tenant).filled().is_some();
+            && find(object, "tenant", ColumnRole::Tenant)
+                .filled()
+                .is_some();
         Ok(
             cloud_event::is_allowed(rows.options)
                 && !may_be_plain
@@ -186,7 +190,7 @@ impl Fields {
 
     /// Whether the next object could be a wrapper around the rows.
     #[inline]
-    pub(super) fn may_have_array(&self, rows: &Rows<'_>) -> bool {
+    pub(super) fn may_have_array(&self, rows: &RowValidator<'_>) -> bool {
         let is_open = match self.plain {
             Plain::NotAsked => !rows.has_items && !matches!(rows.earlier, Earlier::Asked),
             Plain::Some => false,
@@ -195,7 +199,11 @@ impl Fields {
         is_open && !self.has_own_row && !self.is_inside && rows.context.element.is_none()
     }
 
-    fn array_of_rows<'j>(&self, object: &Members<'j>, rows: &Rows<'_>) -> Option<&'j str> {
+    fn array_of_rows<'j>(
+        &self,
+        object: &ObjectMembers<'j>,
+        rows: &RowValidator<'_>,
+    ) -> Option<&'j str> {
         let array = only_array(object)?;
         // An empty array, such as a tag list, must not hide a row that lacks its id. It is an empty
         // page of an export only as the sole member, or after other pages.
@@ -213,8 +221,8 @@ impl Fields {
         &mut self,
         line: u64,
         around: &[u8],
-        rows: &mut Rows<'_>,
-    ) -> Result<bool, ReadError> {
+        rows: &mut RowValidator<'_>,
+    ) -> Result<bool, FileReadError> {
         let object = str::from_utf8(around)
             .ok()
             .and_then(|json| members(json).ok());
@@ -228,7 +236,7 @@ impl Fields {
         name_array(line, &object, rows).map(|()| true)
     }
 
-    pub(super) fn finish(self, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+    pub(super) fn finish(self, rows: &mut RowValidator<'_>) -> Result<(), FileReadError> {
         let mut fields = self.unseen.into_iter().zip(self.seen);
         fields
             .find_map(|(error, seen)| error.filter(|_| !seen))
@@ -241,9 +249,9 @@ impl Fields {
 fn key<'v, 'r: 'v>(
     line: u64,
     at: usize,
-    object: &Members<'v>,
-    rows: &mut Rows<'r>,
-) -> Result<Value<'v>, ReadError> {
+    object: &ObjectMembers<'v>,
+    rows: &mut RowValidator<'r>,
+) -> Result<Value<'v>, FileReadError> {
     let role = rows.options.role(at);
     let path = rows.path;
     if rows.context.is_cloud_event
@@ -266,7 +274,7 @@ fn key<'v, 'r: 'v>(
 
 /// Whether an object is itself a row, possibly with null or empty values. A wrapper may have an id
 /// too, but then lacks another wanted field altogether.
-fn is_own_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
+fn is_own_row(object: &ObjectMembers<'_>, rows: &RowValidator<'_>) -> bool {
     let values = |index: usize| {
         let field = |name: &str| field(object, name, rows.options.role(index));
         let names = names_of(index, |name| field(name).is_some(), rows);
@@ -279,11 +287,11 @@ fn is_own_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
 }
 
 /// The value at `path`, if the object has it. `user.id` is null if `user` is null.
-fn field<'j>(object: &Members<'j>, path: &str, role: Role) -> Option<Value<'j>> {
+fn field<'j>(object: &ObjectMembers<'j>, path: &str, role: ColumnRole) -> Option<Value<'j>> {
     match find(object, path, role) {
         Value::Missing => {
             let outer = path.match_indices('.').map(|(at, _)| &path[..at]);
-            let mut outer = outer.map(|path| find(object, path, Role::Id));
+            let mut outer = outer.map(|path| find(object, path, ColumnRole::Id));
             outer.find(|value| matches!(value, Value::Null))
         }
         value => Some(value),
@@ -292,7 +300,11 @@ fn field<'j>(object: &Members<'j>, path: &str, role: Role) -> Option<Value<'j>> 
 
 /// Records that the rows are in this object's array. Warns at the second wrapper, because the
 /// wrappers may be the real rows.
-fn name_array(line: u64, object: &Members<'_>, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+fn name_array(
+    line: u64,
+    object: &ObjectMembers<'_>,
+    rows: &mut RowValidator<'_>,
+) -> Result<(), FileReadError> {
     let array = object.iter().find(|(_, json)| json.starts_with('['));
     let name = array.map_or(&[][..], |(name, _)| &**name);
     if rows.detected.array.is_some() {

@@ -8,10 +8,10 @@ use std::io::{BufRead, Seek, Write};
 
 use memchr::memchr;
 
-use super::scan::Scanner;
+use super::scan::JsonScanner;
 use crate::buffer::Buffer;
 use crate::seekable::no_copy;
-use crate::{ROW_BYTES_MAX, ReadError};
+use crate::{FileReadError, ROW_BYTES_MAX};
 
 pub(super) struct Long {
     /// Whether the object's closing brace was found.
@@ -33,7 +33,7 @@ pub(super) struct Array {
 /// Separates the first array of an object from the rest.
 #[derive(Default)]
 struct Splitter {
-    scanner: Scanner,
+    scanner: JsonScanner,
     arrays: usize,
     is_in_array: bool,
     /// The first byte in the array that is not white space.
@@ -80,7 +80,7 @@ impl Splitter {
 }
 
 /// Consumes the object with which the text begins; with `is_line`, at most up to the next LF.
-pub(super) fn read(text: &mut Buffer<'_>, is_line: bool) -> Result<Long, ReadError> {
+pub(super) fn read(text: &mut Buffer<'_>, is_line: bool) -> Result<Long, FileReadError> {
     let mut splitter = Splitter::default();
     let mut copy = None;
     text.consume(text.buffered().len() - text.buffered().trim_ascii_start().len());

@@ -18,11 +18,11 @@ use std::io::{self, BufRead, Read};
 use headcount_model::BYTE_ORDER_MARK;
 use memchr::memchr;
 
-use self::fields::Fields;
-use self::scan::Scanner;
+use self::fields::WantedFields;
+use self::scan::JsonScanner;
 use crate::buffer::{Buffer, line_ends};
-use crate::rows::Rows;
-use crate::{Format, Problem, ROW_BYTES_MAX, ReadError};
+use crate::rows::RowValidator;
+use crate::{FileFormat, FileReadError, ROW_BYTES_MAX, RowProblem};
 
 /// Whether an object or an array of objects begins at `offset`, and not a title in brackets.
 pub(crate) fn begins_at(text: &mut Buffer<'_>, offset: usize) -> io::Result<bool> {
@@ -38,38 +38,41 @@ pub(crate) fn begins_at(text: &mut Buffer<'_>, offset: usize) -> io::Result<bool
     Ok(false)
 }
 
-pub(crate) fn read(text: &mut Buffer<'_>, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+pub(crate) fn read(
+    text: &mut Buffer<'_>,
+    rows: &mut RowValidator<'_>,
+) -> Result<(), FileReadError> {
     let format = match rows.options.format {
-        Some(Format::Ndjson) => Format::Ndjson,
-        named => detect(text, named == Some(Format::Json))?,
+        Some(FileFormat::Ndjson) => FileFormat::Ndjson,
+        named => detect(text, named == Some(FileFormat::Json))?,
     };
     // Defer `Event::Detected`: the first object shows whether the rows are in a nested array.
     (rows.detected.format, rows.is_detected_untold) = (format.name(), true);
-    let mut fields = Fields::default();
+    let mut fields = WantedFields::default();
     match format {
-        Format::Ndjson => read_lines(text, &mut fields, rows)?,
+        FileFormat::Ndjson => read_lines(text, &mut fields, rows)?,
         _ => read_values(text, &mut fields, rows)?,
     }
     fields.finish(rows)
 }
 
 /// Assumes NDJSON unless the first line shows otherwise: only NDJSON can resume after any bad row.
-fn detect(text: &mut Buffer<'_>, is_named_json: bool) -> io::Result<Format> {
+fn detect(text: &mut Buffer<'_>, is_named_json: bool) -> io::Result<FileFormat> {
     if text.head()?.trim_ascii_start().starts_with(b"[") && begins_at(text, 0)? {
-        return Ok(Format::Json);
+        return Ok(FileFormat::Json);
     }
     let length = line_length(text)?;
     let line = text.buffered()[..length].trim_ascii();
-    let is_json = match (line, Scanner::default().end(line)) {
+    let is_json = match (line, JsonScanner::default().end(line)) {
         ([b'[', ..], end) => end.is_none_or(|end| end == line.len()),
         ([b'{', ..], Some(end)) => matches!(line[end..].trim_ascii(), [b'{' | b',', ..]),
         ([b'{'] | [b'{', .., b'['], None) => true,
         _ => is_named_json,
     };
     Ok(if is_json {
-        Format::Json
+        FileFormat::Json
     } else {
-        Format::Ndjson
+        FileFormat::Ndjson
     })
 }
 
@@ -89,9 +92,9 @@ fn line_length(text: &mut Buffer<'_>) -> io::Result<usize> {
 
 fn read_lines(
     text: &mut Buffer<'_>,
-    fields: &mut Fields,
-    rows: &mut Rows<'_>,
-) -> Result<(), ReadError> {
+    fields: &mut WantedFields,
+    rows: &mut RowValidator<'_>,
+) -> Result<(), FileReadError> {
     while text.has_more()? {
         let length = line_length(text)?;
         rows.lines += 1;
@@ -109,7 +112,7 @@ fn read_lines(
             .strip_prefix(BYTE_ORDER_MARK.as_bytes())
             .unwrap_or(line);
         if length > ROW_BYTES_MAX {
-            rows.invalid(rows.lines, &Problem::JsonTooLong)?;
+            rows.invalid(rows.lines, &RowProblem::JsonTooLong)?;
         } else if !line.trim_ascii().is_empty() {
             take(rows.lines, line, fields, rows)?;
         }
@@ -123,9 +126,9 @@ fn read_lines(
 /// meaning, so one too many or too few is no error.
 fn read_values(
     text: &mut Buffer<'_>,
-    fields: &mut Fields,
-    rows: &mut Rows<'_>,
-) -> Result<(), ReadError> {
+    fields: &mut WantedFields,
+    rows: &mut RowValidator<'_>,
+) -> Result<(), FileReadError> {
     let mut line = rows.lines + 1;
     let mut before = 0;
     while let Some(byte) = text.peek(0)? {
@@ -158,11 +161,11 @@ fn read_values(
 /// Reads the value that begins on line `rows.lines`.
 fn read_value(
     text: &mut Buffer<'_>,
-    fields: &mut Fields,
-    rows: &mut Rows<'_>,
-) -> Result<(), ReadError> {
+    fields: &mut WantedFields,
+    rows: &mut RowValidator<'_>,
+) -> Result<(), FileReadError> {
     let line = rows.lines;
-    let mut scanner = Scanner::default();
+    let mut scanner = JsonScanner::default();
     let mut seen = 0;
     let mut is_too_long = false;
     let end = loop {
@@ -185,7 +188,7 @@ fn read_value(
     };
     rows.lines += scanner.line_ends;
     if is_too_long || end > ROW_BYTES_MAX {
-        rows.invalid(line, &Problem::JsonTooLong)?;
+        rows.invalid(line, &RowProblem::JsonTooLong)?;
     } else {
         take(line, &text.buffered()[..end], fields, rows)?;
     }
@@ -195,7 +198,12 @@ fn read_value(
 
 /// Processes a row, or the rows in a wrapper's array.
 #[inline]
-fn take(line: u64, json: &[u8], fields: &mut Fields, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+fn take(
+    line: u64,
+    json: &[u8],
+    fields: &mut WantedFields,
+    rows: &mut RowValidator<'_>,
+) -> Result<(), FileReadError> {
     let Some(array) = fields.take(line, json, rows)? else {
         return Ok(());
     };
@@ -203,7 +211,7 @@ fn take(line: u64, json: &[u8], fields: &mut Fields, rows: &mut Rows<'_>) -> Res
     read_inside(line + line_ends(before), array.as_bytes(), fields, rows)
 }
 
-fn may_be_around(text: &Buffer<'_>, fields: &Fields, rows: &Rows<'_>) -> bool {
+fn may_be_around(text: &Buffer<'_>, fields: &WantedFields, rows: &RowValidator<'_>) -> bool {
     fields.may_have_array(rows) && text.buffered().trim_ascii_start().starts_with(b"{")
 }
 
@@ -211,9 +219,9 @@ fn may_be_around(text: &Buffer<'_>, fields: &Fields, rows: &Rows<'_>) -> bool {
 fn read_long(
     text: &mut Buffer<'_>,
     is_line: bool,
-    fields: &mut Fields,
-    rows: &mut Rows<'_>,
-) -> Result<bool, ReadError> {
+    fields: &mut WantedFields,
+    rows: &mut RowValidator<'_>,
+) -> Result<bool, FileReadError> {
     let line = rows.lines;
     let long = long::read(text, is_line)?;
     if !is_line && !long.is_complete {
@@ -224,7 +232,7 @@ fn read_long(
         Some(array) if fields.takes_array(line, &array.around, rows)? => {
             read_inside(line + array.line_ends, array.json, fields, rows).map(|()| true)
         }
-        _ => rows.invalid(line, &Problem::JsonTooLong).map(|()| false),
+        _ => rows.invalid(line, &RowProblem::JsonTooLong).map(|()| false),
     }
 }
 
@@ -232,9 +240,9 @@ fn read_long(
 fn read_inside(
     line: u64,
     array: impl Read,
-    fields: &mut Fields,
-    rows: &mut Rows<'_>,
-) -> Result<(), ReadError> {
+    fields: &mut WantedFields,
+    rows: &mut RowValidator<'_>,
+) -> Result<(), FileReadError> {
     let lines = std::mem::replace(&mut rows.lines, line - 1);
     fields.is_inside = true;
     read_values(&mut Buffer::new(Box::new(array)), fields, rows)?;
@@ -242,7 +250,7 @@ fn read_inside(
     Ok(())
 }
 
-fn unfinished(line: u64, what: &str) -> ReadError {
+fn unfinished(line: u64, what: &str) -> FileReadError {
     let why = format!("{what} has no end: the file is cut off, or a bracket or a quote is missing");
-    ReadError::Line(line, why)
+    FileReadError::Line(line, why)
 }

@@ -5,9 +5,9 @@
 
 use std::collections::HashSet;
 
-use super::object::{Members, is_numbered, members, objects, paths};
+use super::object::{ObjectMembers, is_numbered, members, objects, paths};
 use crate::hint::{is_likely_id, is_usual_name};
-use crate::rows::Rows;
+use crate::rows::RowValidator;
 
 /// Maximum depth of the objects that are searched.
 const DEPTH_MAX: usize = 4;
@@ -18,11 +18,11 @@ const COLLECTIONS: [&str; 6] = ["data", "rows", "items", "records", "results", "
 pub(super) struct Nested {
     /// The dotted path; empty for the object itself.
     pub path: String,
-    pub kind: Kind,
+    pub kind: JsonKind,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Kind {
+pub(super) enum JsonKind {
     Array,
     /// An object with a row under each name, as PHP writes an array with gaps.
     Keyed,
@@ -30,7 +30,7 @@ pub(super) enum Kind {
     Columns,
 }
 
-pub(super) fn find_nested(object: &Members<'_>, rows: &Rows<'_>) -> Vec<Nested> {
+pub(super) fn find_nested(object: &ObjectMembers<'_>, rows: &RowValidator<'_>) -> Vec<Nested> {
     let mut found = Vec::new();
     let is_column = |json| members(json).is_ok_and(|cells| is_numbered(&cells));
     if !object.is_empty() && object.iter().all(|(_, json)| is_column(json)) && !is_numbered(object)
@@ -38,7 +38,7 @@ pub(super) fn find_nested(object: &Members<'_>, rows: &Rows<'_>) -> Vec<Nested> 
         let has_cells = |json| members(json).is_ok_and(|cells| !cells[0].1.starts_with('{'));
         if has_cells(object[0].1) {
             let path = String::new();
-            let kind = Kind::Columns;
+            let kind = JsonKind::Columns;
             return vec![Nested { path, kind }];
         }
     }
@@ -47,15 +47,15 @@ pub(super) fn find_nested(object: &Members<'_>, rows: &Rows<'_>) -> Vec<Nested> 
 }
 
 fn search(
-    object: &Members<'_>,
+    object: &ObjectMembers<'_>,
     path: &str,
     depth: usize,
-    rows: &Rows<'_>,
+    rows: &RowValidator<'_>,
     found: &mut Vec<Nested>,
 ) {
     if is_keyed(object, depth == 0 || names_rows(path), rows) {
         let path = path.to_owned();
-        let kind = Kind::Keyed;
+        let kind = JsonKind::Keyed;
         return found.push(Nested { path, kind });
     }
     for (name, json) in object
@@ -72,7 +72,7 @@ fn search(
             && names_rows(&name)
             && json.contains(',');
         if is_list || may_be_rows(json, rows) {
-            let kind = Kind::Array;
+            let kind = JsonKind::Array;
             found.push(Nested { path, kind });
         } else if let (Ok(inner), true) = (members(json), depth < DEPTH_MAX) {
             search(&inner, &path, depth + 1, rows, found);
@@ -87,17 +87,17 @@ fn names_rows(path: &str) -> bool {
     COLLECTIONS.iter().any(is_collection) || name.strip_suffix('s').is_some_and(is_likely_id)
 }
 
-fn is_id(name: &str, rows: &Rows<'_>) -> bool {
+fn is_id(name: &str, rows: &RowValidator<'_>) -> bool {
     rows.is_wanted(name) || is_likely_id(name)
 }
 
 /// Whether `json` is an array of objects with ids. Outside an array of rows, where an object is
 /// often a whole response, any array of several objects or arrays qualifies.
-fn may_be_rows(json: &str, rows: &Rows<'_>) -> bool {
+fn may_be_rows(json: &str, rows: &RowValidator<'_>) -> bool {
     let Some(elements) = json.strip_prefix('[') else {
         return false;
     };
-    let has_id = |first: Members<'_>| paths(&first).iter().any(|(path, _)| is_id(path, rows));
+    let has_id = |first: ObjectMembers<'_>| paths(&first).iter().any(|(path, _)| is_id(path, rows));
     let mut inner = objects(json);
     inner.next().is_some_and(has_id)
         || rows.context.element.is_none()
@@ -107,7 +107,7 @@ fn may_be_rows(json: &str, rows: &Rows<'_>) -> bool {
 /// Whether the members of an object look like rows: numbered objects, or objects that are alike.
 /// `{"user":{"id":1},"org":{"id":2}}` is one row, which its names reveal. If `may_be_all`, an
 /// object of nothing but objects qualifies when two of them share any field.
-fn is_keyed(object: &Members<'_>, may_be_all: bool, rows: &Rows<'_>) -> bool {
+fn is_keyed(object: &ObjectMembers<'_>, may_be_all: bool, rows: &RowValidator<'_>) -> bool {
     let is_all_objects = may_be_all && object.iter().all(|(_, json)| json.starts_with('{'));
     let mut seen = HashSet::new();
     for (name, json) in object.iter().filter(|(_, json)| json.starts_with('{')) {

@@ -10,12 +10,12 @@ use std::fmt;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::Problem;
+use crate::RowProblem;
 use crate::names::is_named;
-use crate::options::Role;
+use crate::options::ColumnRole;
 use crate::quote::shown;
 use crate::value::Value;
-use headcount_parse::{Written, value_at};
+use headcount_parse::{WrittenField, value_at};
 
 /// Maximum depth of the paths that are listed.
 const LISTED_DEPTH_MAX: usize = 3;
@@ -33,9 +33,9 @@ const IS_COLUMN: &str = "is an object of numbered values, so it may be a whole c
     object per row, as with orient=\"records\" in pandas";
 
 /// The names of an object's members, with the JSON of their values.
-pub(super) type Members<'a> = Vec<(Cow<'a, [u8]>, &'a str)>;
+pub(super) type ObjectMembers<'a> = Vec<(Cow<'a, [u8]>, &'a str)>;
 
-pub(super) fn members(json: &str) -> serde_json::Result<Members<'_>> {
+pub(super) fn members(json: &str) -> serde_json::Result<ObjectMembers<'_>> {
     let mut parser = serde_json::Deserializer::from_str(json);
     let members = parser.deserialize_map(MembersVisitor)?;
     parser.end().map(|()| members)
@@ -44,13 +44,13 @@ pub(super) fn members(json: &str) -> serde_json::Result<Members<'_>> {
 struct MembersVisitor;
 
 impl<'de> Visitor<'de> for MembersVisitor {
-    type Value = Members<'de>;
+    type Value = ObjectMembers<'de>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Members<'de>, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<ObjectMembers<'de>, A::Error> {
         let mut members = Vec::with_capacity(USUAL_MEMBERS);
         while let Some((name, value)) = object.next_entry::<&RawValue, &RawValue>()? {
             members.extend(string(name.get()).map(|name| (name, value.get())));
@@ -75,30 +75,32 @@ fn string(json: &str) -> Option<Cow<'_, [u8]>> {
 }
 
 /// The value at a path, whose names may be in another case.
-pub(super) fn find<'a>(object: &Members<'a>, path: &str, role: Role) -> Value<'a> {
+pub(super) fn find<'a>(object: &ObjectMembers<'a>, path: &str, role: ColumnRole) -> Value<'a> {
     let members = object.iter().map(|(name, json)| (&**name, *json));
     match value_at(members, path, is_named) {
-        Written::Missing => Value::Missing,
-        Written::Repeated => Value::Unusable("occurs more than once"),
-        Written::Once(json) => of_role(json, role),
+        WrittenField::Missing => Value::Missing,
+        WrittenField::Repeated => Value::Unusable("occurs more than once"),
+        WrittenField::Once(json) => of_role(json, role),
     }
 }
 
 /// A value for this role, from valid JSON.
 #[inline]
-pub(crate) fn of_role(json: &str, role: Role) -> Value<'_> {
+pub(crate) fn of_role(json: &str, role: ColumnRole) -> Value<'_> {
     match (role, json.as_bytes().first()) {
-        (Role::Time, _) => time(json),
-        (Role::Amount, Some(b'-' | b'0'..=b'9')) => Value::Number(json.into()),
-        (Role::Amount, Some(b'{')) => Value::Unusable(of_object(json, IS_OBJECT)),
-        (Role::Amount, Some(b'[' | b't' | b'f')) => Value::Unusable("must be a number or a string"),
-        (Role::Dimension, Some(b't' | b'f')) => Value::Text(json.as_bytes().into()),
+        (ColumnRole::Time, _) => time(json),
+        (ColumnRole::Amount, Some(b'-' | b'0'..=b'9')) => Value::Number(json.into()),
+        (ColumnRole::Amount, Some(b'{')) => Value::Unusable(of_object(json, IS_OBJECT)),
+        (ColumnRole::Amount, Some(b'[' | b't' | b'f')) => {
+            Value::Unusable("must be a number or a string")
+        }
+        (ColumnRole::Dimension, Some(b't' | b'f')) => Value::Text(json.as_bytes().into()),
         _ => value(json),
     }
 }
 
 /// Whether an object has members, and all their names are integers.
-pub(super) fn is_numbered(object: &Members<'_>) -> bool {
+pub(super) fn is_numbered(object: &ObjectMembers<'_>) -> bool {
     let is_number =
         |name: &[u8]| str::from_utf8(name).is_ok_and(|name| name.parse::<i128>().is_ok());
     !object.is_empty() && object.iter().all(|(name, _)| is_number(name))
@@ -149,10 +151,10 @@ pub(crate) fn time(json: &str) -> Value<'_> {
     }
 }
 
-pub(super) fn not_an_object(json: &str, error: &serde_json::Error) -> Problem {
+pub(super) fn not_an_object(json: &str, error: &serde_json::Error) -> RowProblem {
     let example = shown(json.trim());
     if error.is_data() {
-        return Problem::Json(format!("a row must be a JSON object, not {example}"));
+        return RowProblem::Json(format!("a row must be a JSON object, not {example}"));
     }
     // The parser's place is one within the row, which would be confused with that in the file.
     let text = error.to_string();
@@ -166,7 +168,7 @@ pub(super) fn not_an_object(json: &str, error: &serde_json::Error) -> Problem {
     };
     let field = field_at(json, error).map(|name| format!(" for the field {}", shown(name)));
     let field = field.unwrap_or_default();
-    Problem::Json(format!("is not JSON: {what}{field} in {example}{hint}"))
+    RowProblem::Json(format!("is not JSON: {what}{field} in {example}{hint}"))
 }
 
 /// The field whose value is a bare word such as `NaN`, if that is the `error`.
@@ -179,11 +181,11 @@ fn field_at<'j>(json: &'j str, error: &serde_json::Error) -> Option<&'j str> {
 }
 
 /// The dotted paths of an object's values, with their JSON.
-pub(super) fn paths<'a>(object: &Members<'a>) -> Vec<(String, &'a str)> {
+pub(super) fn paths<'a>(object: &ObjectMembers<'a>) -> Vec<(String, &'a str)> {
     paths_at(object, 1)
 }
 
-fn paths_at<'a>(object: &Members<'a>, depth: usize) -> Vec<(String, &'a str)> {
+fn paths_at<'a>(object: &ObjectMembers<'a>, depth: usize) -> Vec<(String, &'a str)> {
     let mut all = Vec::new();
     for (name, json) in object {
         let name = String::from_utf8_lossy(name);
@@ -199,7 +201,7 @@ fn paths_at<'a>(object: &Members<'a>, depth: usize) -> Vec<(String, &'a str)> {
 }
 
 /// The JSON of an object's array, unless it has several.
-pub(super) fn only_array<'a>(object: &Members<'a>) -> Option<&'a str> {
+pub(super) fn only_array<'a>(object: &ObjectMembers<'a>) -> Option<&'a str> {
     let mut arrays = object.iter().filter(|(_, json)| json.starts_with('['));
     arrays
         .next()
@@ -208,7 +210,7 @@ pub(super) fn only_array<'a>(object: &Members<'a>) -> Option<&'a str> {
 }
 
 /// The objects in an array.
-pub(super) fn objects(array: &str) -> impl Iterator<Item = Members<'_>> {
+pub(super) fn objects(array: &str) -> impl Iterator<Item = ObjectMembers<'_>> {
     let elements: Vec<&RawValue> = serde_json::from_str(array).unwrap_or_default();
     elements
         .into_iter()

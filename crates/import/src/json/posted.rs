@@ -9,15 +9,15 @@ use headcount_model::{
     DIMENSIONS_MAX, Decimal, DecimalError, VALUES_MAX, check_dimension, check_meter_name, is_mark,
 };
 
-use super::object::{Members, find, members, of_role};
+use super::object::{ObjectMembers, find, members, of_role};
 use crate::amount::TOO_LARGE;
-use crate::options::Role;
+use crate::options::ColumnRole;
 use crate::quote::shown;
-use crate::rows::Rows;
+use crate::rows::RowValidator;
 use crate::rows::{NO_DIMENSION, amount_of};
 use crate::survey::Posted;
 use crate::value::Value;
-use crate::{NamedColumn, Problem, ReadError};
+use crate::{FileReadError, NamedColumn, RowProblem};
 
 const FIELDS: [&str; 6] = ["tenant", "id", "time", "values", "dimensions", "revision"];
 
@@ -31,17 +31,17 @@ const NO_NUMBER: &str = "must be a number like 820, \"-0.0125\" or 1.5e3";
 const TWICE: &str = "occurs more than once";
 
 /// Whether a row looks like a posted reading: it has a `values` object.
-pub(super) fn has_values(object: &Members<'_>) -> bool {
+pub(super) fn has_values(object: &ObjectMembers<'_>) -> bool {
     (object.iter()).any(|(name, json)| **name == *b"values" && json.starts_with('{'))
 }
 
 /// The meters in a row's `values` object, each with its amount if that is valid.
-pub(super) fn shown_amounts(object: &Members<'_>) -> Vec<(String, Option<Decimal>)> {
+pub(super) fn shown_amounts(object: &ObjectMembers<'_>) -> Vec<(String, Option<Decimal>)> {
     let values = object.iter().filter(|(name, _)| **name == *b"values");
     let amounts = values.filter_map(|(_, json)| present("values", json).ok());
     let shown = amounts.flatten().map(|(meter, json)| {
         let meter = String::from_utf8_lossy(&meter).into_owned();
-        (meter, amount_of(&of_role(json, Role::Amount)))
+        (meter, amount_of(&of_role(json, ColumnRole::Amount)))
     });
     shown.collect()
 }
@@ -49,36 +49,36 @@ pub(super) fn shown_amounts(object: &Members<'_>) -> Vec<(String, Option<Decimal
 /// Processes a row. `keys` are its id, its tenant unless `--tenant` is set, and its time.
 pub(super) fn take(
     line: u64,
-    object: &Members<'_>,
+    object: &ObjectMembers<'_>,
     keys: &[Value<'_>],
-    rows: &mut Rows<'_>,
-) -> Result<(), ReadError> {
+    rows: &mut RowValidator<'_>,
+) -> Result<(), FileReadError> {
     let lacking = keys.iter().position(Value::is_empty);
     rows.context.posted = match (parse(object), lacking.map(|at| rows.options.role(at))) {
         (Ok(posted), None) => posted,
         (Err(problem), _) => return rows.invalid(line, &problem),
         (_, Some(role)) => {
             let why = match role {
-                Role::Id => NO_ID,
-                Role::Tenant => "has no tenant; name one with --tenant",
+                ColumnRole::Id => NO_ID,
+                ColumnRole::Tenant => "has no tenant; name one with --tenant",
                 _ => "has no time, and no reading of a file is dated by the clock",
             };
-            return rows.invalid(line, &Problem::Unusable("the reading", why));
+            return rows.invalid(line, &RowProblem::Unusable("the reading", why));
         }
     };
-    rows.note_revision(&find(object, "revision", Role::Id));
+    rows.note_revision(&find(object, "revision", ColumnRole::Id));
     rows.row(line, |at| &keys[at])
 }
 
-fn parse(object: &Members<'_>) -> Result<Posted, Problem> {
+fn parse(object: &ObjectMembers<'_>) -> Result<Posted, RowProblem> {
     let mut posted = Posted::default();
     for (at, (name, json)) in object.iter().enumerate() {
         match &**name {
             name if !FIELDS.iter().any(|field| field.as_bytes() == name) => {
-                return Err(Problem::Cell("field", shown(name), UNKNOWN));
+                return Err(RowProblem::Cell("field", shown(name), UNKNOWN));
             }
             _ if object[..at].iter().any(|(earlier, _)| earlier == name) => {
-                return Err(Problem::Cell("field", shown(name), TWICE));
+                return Err(RowProblem::Cell("field", shown(name), TWICE));
             }
             b"values" => posted.add_values(json)?,
             b"dimensions" => posted.add_dimensions(json)?,
@@ -86,7 +86,7 @@ fn parse(object: &Members<'_>) -> Result<Posted, Problem> {
         }
     }
     if posted.values.is_empty() {
-        Err(Problem::Unusable("the reading", "has no values"))
+        Err(RowProblem::Unusable("the reading", "has no values"))
     } else {
         Ok(posted)
     }
@@ -94,7 +94,7 @@ fn parse(object: &Members<'_>) -> Result<Posted, Problem> {
 
 impl Posted {
     /// The reading in the cells of a CSV export, which has a row for each meter.
-    pub(crate) fn of_cells(meter: &str, value: &str, dimensions: &str) -> Result<Self, Problem> {
+    pub(crate) fn of_cells(meter: &str, value: &str, dimensions: &str) -> Result<Self, RowProblem> {
         let mut posted = Self::default();
         posted.add_value(meter.as_bytes(), &Value::Text(value.as_bytes().into()))?;
         if !dimensions.is_empty() {
@@ -103,13 +103,13 @@ impl Posted {
         Ok(posted)
     }
 
-    fn add_values(&mut self, json: &str) -> Result<(), Problem> {
+    fn add_values(&mut self, json: &str) -> Result<(), RowProblem> {
         present("values", json)?
-            .try_for_each(|(name, json)| self.add_value(&name, &of_role(json, Role::Amount)))
+            .try_for_each(|(name, json)| self.add_value(&name, &of_role(json, ColumnRole::Amount)))
     }
 
-    fn add_value(&mut self, meter: &[u8], value: &Value<'_>) -> Result<(), Problem> {
-        let refused = |why| Problem::Cell("value", format!("of {}", shown(meter)), why);
+    fn add_value(&mut self, meter: &[u8], value: &Value<'_>) -> Result<(), RowProblem> {
+        let refused = |why| RowProblem::Cell("value", format!("of {}", shown(meter)), why);
         let text = value.spelt().map_err(|_| refused(NO_NUMBER))?;
         let amount = match Decimal::value(&String::from_utf8_lossy(&text)) {
             Ok(amount) => amount,
@@ -124,12 +124,12 @@ impl Posted {
         Ok(())
     }
 
-    fn add_dimensions(&mut self, json: &str) -> Result<(), Problem> {
+    fn add_dimensions(&mut self, json: &str) -> Result<(), RowProblem> {
         let filled = present("dimensions", json)?.filter(|(_, json)| *json != "\"\"");
         let mut own = 0;
         for (name, json) in filled {
-            let refused = |why| Problem::Cell("dimension", shown(&name), why);
-            let value = of_role(json, Role::Dimension);
+            let refused = |why| RowProblem::Cell("dimension", shown(&name), why);
+            let value = of_role(json, ColumnRole::Dimension);
             let text = value.spelt();
             let text = text.map_err(|_| refused("must be a string, an integer or a boolean"))?;
             let text = String::from_utf8_lossy(&text).into_owned();
@@ -150,14 +150,14 @@ impl Posted {
 fn present<'j>(
     field: &'static str,
     json: &'j str,
-) -> Result<impl Iterator<Item = (Cow<'j, [u8]>, &'j str)>, Problem> {
+) -> Result<impl Iterator<Item = (Cow<'j, [u8]>, &'j str)>, RowProblem> {
     let is_empty_array = (json.strip_prefix('[')).is_some_and(|rest| rest.trim_start() == "]");
     let all = members(if json == "null" || is_empty_array {
         "{}"
     } else {
         json
     });
-    let all = all.map_err(|_| Problem::Unusable(field, "must be an object"))?;
+    let all = all.map_err(|_| RowProblem::Unusable(field, "must be an object"))?;
     Ok(all.into_iter().filter(|(_, json)| *json != "null"))
 }
 

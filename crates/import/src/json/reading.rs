@@ -6,13 +6,13 @@ use std::borrow::Cow;
 
 use serde_json::value::RawValue;
 
-use super::object::{self, Members, find, members, objects, only_array, paths};
+use super::object::{self, ObjectMembers, find, members, objects, only_array, paths};
 use super::wanted::missing;
-use crate::options::Role;
+use crate::options::ColumnRole;
 use crate::row_id::Cells;
-use crate::rows::Rows;
+use crate::rows::RowValidator;
 use crate::value::Value;
-use crate::{Event, Problem, ReadError};
+use crate::{FileReadError, ReaderEvent, RowProblem};
 
 /// Maximum depth of a row that is hashed.
 const DEPTH_MAX: usize = 32;
@@ -32,8 +32,8 @@ impl More {
     /// The values, then the dimensions of a row.
     pub(super) fn find<'v, 'r: 'v>(
         &mut self,
-        object: &Members<'v>,
-        rows: &Rows<'r>,
+        object: &ObjectMembers<'v>,
+        rows: &RowValidator<'r>,
     ) -> Vec<Value<'v>> {
         let keys = rows.options.keys();
         let path = rows.path;
@@ -53,9 +53,9 @@ impl More {
     pub(super) fn check(
         &mut self,
         line: u64,
-        object: &Members<'_>,
-        rows: &Rows<'_>,
-    ) -> Option<Problem> {
+        object: &ObjectMembers<'_>,
+        rows: &RowValidator<'_>,
+    ) -> Option<RowProblem> {
         let why = |at: usize| missing(rows.wanted[rows.options.keys() + at], object, rows);
         self.unseen.get_or_insert_with(|| {
             let unseen = (0..self.seen.len()).filter(|at| !self.seen[*at]);
@@ -63,11 +63,15 @@ impl More {
         });
         let values = &self.seen[..rows.options.meters()];
         let has_none = !values.is_empty() && !values.contains(&true);
-        (has_none && rows.options.nulls.is_empty()).then(|| Problem::NoField(why(0)))
+        (has_none && rows.options.nulls.is_empty()).then(|| RowProblem::NoField(why(0)))
     }
 
     /// Notes the row's currency. Listing all fields is slow, so the word must be there first.
-    pub(super) fn note_currency(&mut self, object: &Members<'_>, rows: &mut Rows<'_>) {
+    pub(super) fn note_currency(
+        &mut self,
+        object: &ObjectMembers<'_>,
+        rows: &mut RowValidator<'_>,
+    ) {
         let has_word = |text: &[u8]| {
             text.windows(8)
                 .any(|it| it.eq_ignore_ascii_case(b"currency"))
@@ -80,16 +84,16 @@ impl More {
             self.currency = rows.currency_column(&names).map(|at| names.swap_remove(at));
         }
         if let Some(name) = &self.currency {
-            rows.note_currency(&find(object, name, Role::Dimension));
+            rows.note_currency(&find(object, name, ColumnRole::Dimension));
         }
     }
 
-    pub(super) fn finish(self, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+    pub(super) fn finish(self, rows: &mut RowValidator<'_>) -> Result<(), FileReadError> {
         for (at, line, why) in self.unseen.iter().flatten() {
             if !self.seen[*at] {
                 let line = *line;
                 let name = rows.wanted[rows.options.keys() + at];
-                rows.tell(Event::NoField { line, name, why })?;
+                rows.tell(ReaderEvent::NoField { line, name, why })?;
             }
         }
         Ok(())
@@ -97,13 +101,17 @@ impl More {
 }
 
 /// Hashes the flattened fields of a row for `--id-from-row`.
-pub(super) fn hash(line: u64, object: &Members<'_>, rows: &mut Rows<'_>) -> Result<(), ReadError> {
+pub(super) fn hash(
+    line: u64,
+    object: &ObjectMembers<'_>,
+    rows: &mut RowValidator<'_>,
+) -> Result<(), FileReadError> {
     let may_be_around = rows.options.time.is_none() && rows.context.element.is_none();
     let array = only_array(object).filter(|_| may_be_around && !rows.context.is_cloud_event);
     if array.is_some_and(|array| objects(array).next().is_some()) {
         let why = "this may be a row, or have the rows in its array; add the --time-column of the \
                    load, which tells";
-        return Err(ReadError::Line(line, why.to_owned()));
+        return Err(FileReadError::Line(line, why.to_owned()));
     }
     let mut cells = Cells::default();
     for (name, json) in object {
@@ -134,7 +142,7 @@ fn add(path: &[u8], json: &str, depth: usize, cells: &mut Cells) {
                 add_inner(number.to_string().as_bytes(), element.get());
             }
         }
-        Some(b'"' | b'n') => cells.add(path, &object::of_role(json, Role::Id)),
+        Some(b'"' | b'n') => cells.add(path, &object::of_role(json, ColumnRole::Id)),
         _ => cells.add(path, &Value::Text(json.as_bytes().into())),
     }
 }

@@ -4,7 +4,7 @@
 //! left to the parser.
 
 #[derive(Default)]
-pub(super) struct Scanner {
+pub(super) struct JsonScanner {
     /// Brackets that are open.
     pub depth: usize,
     in_string: bool,
@@ -14,7 +14,7 @@ pub(super) struct Scanner {
     pub line_ends: u64,
 }
 
-impl Scanner {
+impl JsonScanner {
     /// The offset after the value, if it ends within these next bytes.
     pub(super) fn end(&mut self, bytes: &[u8]) -> Option<usize> {
         for (at, &byte) in bytes.iter().enumerate() {

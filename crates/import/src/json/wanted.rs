@@ -3,30 +3,30 @@
 //! Invariant: a partition column in the file's path can replace a missing field. No command is
 //! suggested that would take an object with rows inside for one row.
 
-use super::nested::{Kind, Nested, find_nested};
-use super::object::{Members, find, objects, only_array, paths};
+use super::nested::{JsonKind, Nested, find_nested};
+use super::object::{ObjectMembers, find, objects, only_array, paths};
 use crate::columns::names_of;
 use crate::hint;
 use crate::quote::{listed, shown};
-use crate::rows::Rows;
+use crate::rows::RowValidator;
 
 /// Whether the object or the file's path supplies the wanted value `index`.
-fn has(object: &Members<'_>, index: usize, rows: &Rows<'_>) -> bool {
+fn has(object: &ObjectMembers<'_>, index: usize, rows: &RowValidator<'_>) -> bool {
     let role = rows.options.role(index);
     let is_filled = |name: &str| find(object, name, role).filled().is_some();
     let mut names = names_of(index, is_filled, rows).into_iter();
     names.all(|name| is_filled(name) || rows.path.has(name))
 }
 
-pub(super) fn is_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
+pub(super) fn is_row(object: &ObjectMembers<'_>, rows: &RowValidator<'_>) -> bool {
     (0..rows.options.keys()).all(|index| has(object, index, rows))
 }
 
-fn names(object: &Members<'_>) -> Vec<String> {
+fn names(object: &ObjectMembers<'_>) -> Vec<String> {
     paths(object).into_iter().map(|(path, _)| path).collect()
 }
 
-pub(super) fn missing(path: &str, object: &Members<'_>, rows: &Rows<'_>) -> String {
+pub(super) fn missing(path: &str, object: &ObjectMembers<'_>, rows: &RowValidator<'_>) -> String {
     let own = names(object);
     let nested = find_nested(object, rows);
     if nested.is_empty() || is_row(object, rows) {
@@ -35,7 +35,7 @@ pub(super) fn missing(path: &str, object: &Members<'_>, rows: &Rows<'_>) -> Stri
     if let [
         Nested {
             path: name,
-            kind: Kind::Array,
+            kind: JsonKind::Array,
         },
     ] = &nested[..]
         && rows.context.element.is_none()
@@ -67,23 +67,25 @@ fn extraction(nested: &[Nested]) -> String {
         );
     };
     match kind {
-        Kind::Array => {
+        JsonKind::Array => {
             format!(
                 "if the rows are in the array {}, take them out first {JQ}",
                 shown(path)
             )
         }
-        Kind::Keyed if path.is_empty() => format!(
+        JsonKind::Keyed if path.is_empty() => format!(
             "if the rows are the values of this object, write them as an array, as with PHP's \
              array_values() or jq '[.[]]' {JQ}"
         ),
-        Kind::Keyed => format!(
+        JsonKind::Keyed => format!(
             "if the rows are the values of the object {}, write them as an array, as with PHP's \
              array_values() or jq {JQ}",
             shown(path)
         ),
-        Kind::Columns => "if the fields are columns of numbered values, write one object per row, \
+        JsonKind::Columns => {
+            "if the fields are columns of numbered values, write one object per row, \
                           as with orient=\"records\" in pandas"
-            .to_owned(),
+                .to_owned()
+        }
     }
 }

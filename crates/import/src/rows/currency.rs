@@ -2,12 +2,12 @@
 //!
 //! Invariant: a column of currencies is read unless a flag selects one, whatever the amounts are.
 
-use super::Rows;
+use super::RowValidator;
 use super::export::lists_readings;
 use crate::amount::{ONE_CURRENCY, usual_name};
 use crate::suspect::Suspect;
 use crate::value::Value;
-use crate::{Event, ReadError, Unit};
+use crate::{FileReadError, ReaderEvent, Unit};
 
 /// The number of characters of a cell that are compared and shown.
 const UNIT_CHARS_MAX: usize = 64;
@@ -29,7 +29,7 @@ fn letters(name: &str) -> String {
     (name.to_lowercase()).replace(|letter: char| !letter.is_alphanumeric(), "")
 }
 
-impl Rows<'_> {
+impl RowValidator<'_> {
     /// Which of the columns `names` has the unit of the amounts, unless a flag selects that one.
     pub(crate) fn currency_column(&self, names: &[String]) -> Option<usize> {
         let values = self.options.value_columns();
@@ -67,8 +67,8 @@ impl Rows<'_> {
         line: u64,
         tenant: &str,
         symbols: &[(usize, &str)],
-    ) -> Result<(), ReadError> {
-        let unit = |meter, name, remedy| Event::Unit {
+    ) -> Result<(), FileReadError> {
+        let unit = |meter, name, remedy| ReaderEvent::Unit {
             line,
             unit: Unit {
                 tenant,

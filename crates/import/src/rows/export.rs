@@ -4,9 +4,9 @@
 
 use headcount_model::BYTE_ORDER_MARK;
 
-use super::Rows;
+use super::RowValidator;
 use crate::names::is_named;
-use crate::{Format, ReadError, Warning};
+use crate::{FileFormat, FileReadError, Warning};
 
 /// The columns of `headcount readings --format csv`.
 pub(crate) const EXPORTED_COLUMNS: [&str; 7] = [
@@ -48,7 +48,7 @@ fn is_own_export(names: &[String]) -> bool {
         )
 }
 
-impl Rows<'_> {
+impl RowValidator<'_> {
     /// Takes the rows for readings from here on, unless the flags say otherwise.
     pub(crate) fn take_for_readings(&mut self) {
         if let Some(options) = self.for_readings.take() {
@@ -57,8 +57,8 @@ impl Rows<'_> {
     }
 
     /// Notes the column names of a table, which may show that it has exported readings.
-    pub(crate) fn note_names(&mut self, line: u64, names: &[String]) -> Result<(), ReadError> {
-        let is_parquet = self.detected.format == Format::Parquet.name();
+    pub(crate) fn note_names(&mut self, line: u64, names: &[String]) -> Result<(), FileReadError> {
+        let is_parquet = self.detected.format == FileFormat::Parquet.name();
         let is_export = lists_readings(names) && !is_parquet;
         if is_export {
             self.take_for_readings();
@@ -68,9 +68,9 @@ impl Rows<'_> {
         let has_no_flag =
             self.for_readings.is_some() && (self.options.time.is_none() || has("revision"));
         if self.options.as_posted() && !is_export {
-            Err(ReadError::Line(line, NO_EXPORT.to_owned()))
+            Err(FileReadError::Line(line, NO_EXPORT.to_owned()))
         } else if has_no_flag && has("meter") && has("value") {
-            Err(ReadError::Line(line, CHANGED_EXPORT.to_owned()))
+            Err(FileReadError::Line(line, CHANGED_EXPORT.to_owned()))
         } else if has("specversion") {
             self.warn(line, Warning::CloudEvent, b"specversion")
         } else {

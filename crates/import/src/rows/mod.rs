@@ -22,28 +22,30 @@ pub(crate) use self::reading::NO_DIMENSION;
 use self::undated::Table;
 pub(crate) use self::undated::Undated;
 use crate::names::{is_named, parts};
-use crate::options::Role;
+use crate::options::ColumnRole;
 use crate::path_columns::PathColumns;
 use crate::quote::shown;
-use crate::source::{Earlier, Source};
-use crate::survey::{Backlog, Context, Survey};
+use crate::source::{Earlier, InputSource};
+use crate::survey::{Context, FileSurvey, HeldRows};
 use crate::time::Times;
 use crate::total::{is_label, is_like_id, says_total};
 use crate::value::Value;
-use crate::{Detected, Event, Format, Options, Problem, ReadError, Sink, Warning};
+use crate::{
+    Detected, FileFormat, FileReadError, ImportOptions, ReaderEvent, RowProblem, Sink, Warning,
+};
 
 /// How many rows are searched for unused times, which the first rows may lack.
 const SEARCHED_ROWS_MAX: u8 = 10;
 
 /// Validates the rows of one file, and sends the resulting events to the sink.
-pub(crate) struct Rows<'a> {
+pub(crate) struct RowValidator<'a> {
     pub name: &'a str,
-    pub options: &'a Options,
-    /// [`Options::for_readings`], until they are used.
-    for_readings: Option<&'a Options>,
-    /// [`Options::wanted`].
+    pub options: &'a ImportOptions,
+    /// [`ImportOptions::for_readings`], until they are used.
+    for_readings: Option<&'a ImportOptions>,
+    /// [`ImportOptions::wanted`].
     pub wanted: Vec<&'a str>,
-    /// [`Options::nulls_by_column`].
+    /// [`ImportOptions::nulls_by_column`].
     pub nulls: Vec<Vec<&'a str>>,
     pub path: &'a PathColumns,
     pub earlier: Earlier<'a>,
@@ -67,9 +69,9 @@ pub(crate) struct Rows<'a> {
     /// Whether the table has the header of one of Headcount's CSV exports, or the row is JSON in
     /// the form of a post.
     pub is_own_export: bool,
-    survey: Survey,
+    survey: FileSurvey,
     /// The rows that wait for the survey.
-    backlog: Option<Backlog>,
+    backlog: Option<HeldRows>,
     table: Table,
     /// How many rows without a time were named in a warning.
     undated_named: u8,
@@ -81,8 +83,8 @@ pub(crate) struct Rows<'a> {
     sink: Sink<'a>,
 }
 
-impl<'a> Rows<'a> {
-    pub(crate) fn new(source: Source<'a>, sink: Sink<'a>) -> Self {
+impl<'a> RowValidator<'a> {
+    pub(crate) fn new(source: InputSource<'a>, sink: Sink<'a>) -> Self {
         let options = source.options;
         let mut rows = Self {
             name: source.name,
@@ -103,7 +105,7 @@ impl<'a> Rows<'a> {
             searches_left: 0,
             unused_times: None,
             is_own_export: false,
-            survey: Survey::new(options),
+            survey: FileSurvey::new(options),
             backlog: None,
             table: Table::default(),
             undated_named: 0,
@@ -116,19 +118,19 @@ impl<'a> Rows<'a> {
         rows
     }
 
-    fn set_options(&mut self, options: &'a Options) {
+    fn set_options(&mut self, options: &'a ImportOptions) {
         self.options = options;
         (self.wanted, self.nulls) = (options.wanted(), options.nulls_by_column());
         let times = |time| Times::new(time, options.readings.is_some());
         self.times = options.time.as_ref().map(times);
         self.searches_left = u8::from(options.time.is_none()) * SEARCHED_ROWS_MAX;
-        self.survey = Survey::new(options);
+        self.survey = FileSurvey::new(options);
         self.name_columns(options.wanted().into_iter().map(str::to_owned).collect());
     }
 
     #[inline]
-    pub(crate) fn tell(&mut self, event: Event<'_>) -> Result<(), ReadError> {
-        if self.is_detected_untold && !matches!(event, Event::Checking) {
+    pub(crate) fn tell(&mut self, event: ReaderEvent<'_>) -> Result<(), FileReadError> {
+        if self.is_detected_untold && !matches!(event, ReaderEvent::Checking) {
             self.tell_detected()?;
         }
         (self.sink)(event)
@@ -161,7 +163,7 @@ impl<'a> Rows<'a> {
     }
 
     /// Whether the file has a plain row, see [`Earlier`]; `None` if that can't be known.
-    pub(crate) fn has_plain_rows(&mut self) -> Result<Option<bool>, ReadError> {
+    pub(crate) fn has_plain_rows(&mut self) -> Result<Option<bool>, FileReadError> {
         let again = match self.earlier {
             _ if self.has_items => return Ok(Some(true)),
             Earlier::Asked => return Ok(Some(true)),
@@ -170,22 +172,25 @@ impl<'a> Rows<'a> {
         };
         let mut has_one = false;
         let read = again(&mut |event| {
-            has_one |= matches!(event, Event::Item { .. } | Event::Reading { .. });
+            has_one |= matches!(
+                event,
+                ReaderEvent::Item { .. } | ReaderEvent::Reading { .. }
+            );
             if has_one {
-                Err(ReadError::Stopped)
+                Err(FileReadError::Stopped)
             } else {
-                self.tell(Event::Checking)
+                self.tell(ReaderEvent::Checking)
             }
         });
         match read {
-            Err(ReadError::Stopped) if !has_one => Err(ReadError::Stopped),
+            Err(FileReadError::Stopped) if !has_one => Err(FileReadError::Stopped),
             // Any other error would have ended a load of plain rows at the same row.
             _ => Ok(Some(has_one)),
         }
     }
 
-    /// Sets the format, notes a currency in the file's path, and sends `Event::Detected`.
-    pub(crate) fn begin(&mut self, format: Format) -> Result<(), ReadError> {
+    /// Sets the format, notes a currency in the file's path, and sends `ReaderEvent::Detected`.
+    pub(crate) fn begin(&mut self, format: FileFormat) -> Result<(), FileReadError> {
         self.detected.format = format.name();
         let path = self.path;
         let names = Vec::from_iter(self.path.names().map(str::to_owned));
@@ -196,10 +201,10 @@ impl<'a> Rows<'a> {
     }
 
     #[cold]
-    fn tell_detected(&mut self) -> Result<(), ReadError> {
+    fn tell_detected(&mut self) -> Result<(), FileReadError> {
         self.is_detected_untold = false;
         let detected = self.detected.clone();
-        self.tell(Event::Detected(&detected))
+        self.tell(ReaderEvent::Detected(&detected))
     }
 
     /// Processes a row. `value` returns the value for an index of the wanted columns.
@@ -208,12 +213,12 @@ impl<'a> Rows<'a> {
         &mut self,
         line: u64,
         value: impl Fn(usize) -> V,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), FileReadError> {
         self.has_any = true;
         if matches!(self.earlier, Earlier::Probe) {
             let is_missing = |at| matches!(value(at).borrow(), Value::Missing);
             let lacks_columns = (0..self.options.keys()).any(is_missing);
-            return lacks_columns.ok_or(ReadError::Stopped);
+            return lacks_columns.ok_or(FileReadError::Stopped);
         }
         let is_surveyed = self.times.is_some() || self.options.meters() > 0;
         if is_surveyed && self.must_wait(line, &value)? {
@@ -228,7 +233,7 @@ impl<'a> Rows<'a> {
         &mut self,
         line: u64,
         value: impl Fn(usize) -> V,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), FileReadError> {
         let tenant = self.options.tenant.is_none().then(|| value(1));
         let time = self.options.time_index().map(&value);
         let tenant = tenant.as_ref();
@@ -250,7 +255,7 @@ impl<'a> Rows<'a> {
         tenant: Option<&Value<'_>>,
         time: Option<&Value<'_>>,
         more: &[impl Borrow<Value<'v>>],
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), FileReadError> {
         let is_undated = match time {
             Some(time) => !time.has_digit(),
             None => id.is_empty() || tenant.is_some_and(Value::is_empty),
@@ -263,9 +268,9 @@ impl<'a> Rows<'a> {
             return self.null();
         }
         let amounts = self.amounts(line, more)?;
-        let id_text = self.name(Role::Id, id, check_item_id);
+        let id_text = self.name(ColumnRole::Id, id, check_item_id);
         let name = match tenant {
-            Some(value) => self.name(Role::Tenant, value, |text| {
+            Some(value) => self.name(ColumnRole::Tenant, value, |text| {
                 CheckedTenant::new(text).map(drop)
             }),
             None => Ok(self.options.tenant.as_deref().unwrap_or_default().into()),
@@ -332,9 +337,9 @@ impl<'a> Rows<'a> {
         id: &str,
         tenant: &str,
         time: Option<i64>,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), FileReadError> {
         self.note_valid(line, tenant)?;
-        self.tell(Event::Item {
+        self.tell(ReaderEvent::Item {
             line,
             id,
             tenant,
@@ -343,7 +348,7 @@ impl<'a> Rows<'a> {
     }
 
     #[inline]
-    pub(crate) fn note_valid(&mut self, line: u64, tenant: &str) -> Result<(), ReadError> {
+    pub(crate) fn note_valid(&mut self, line: u64, tenant: &str) -> Result<(), FileReadError> {
         (self.has_any, self.has_items) = (true, true);
         if self.path.is_empty() {
             Ok(())
@@ -352,7 +357,7 @@ impl<'a> Rows<'a> {
         }
     }
 
-    fn check_tenant_in_path(&mut self, line: u64, tenant: &str) -> Result<(), ReadError> {
+    fn check_tenant_in_path(&mut self, line: u64, tenant: &str) -> Result<(), FileReadError> {
         let path = self.path;
         let is_given = self.options.tenant.is_some();
         let in_path = path.value(if is_given { "tenant" } else { self.wanted[1] });
@@ -363,9 +368,9 @@ impl<'a> Rows<'a> {
         }
     }
 
-    pub(crate) fn null(&mut self) -> Result<(), ReadError> {
+    pub(crate) fn null(&mut self) -> Result<(), FileReadError> {
         self.has_any = true;
-        self.tell(Event::Null)
+        self.tell(ReaderEvent::Null)
     }
 
     /// Whether `--null` leaves out this value of the wanted column with index `at`.
@@ -380,15 +385,15 @@ impl<'a> Rows<'a> {
     }
 
     /// The problem of bytes that are not text.
-    pub(crate) fn not_text(&self) -> Problem {
-        let binary = Problem::Unusable("a value", "is binary; export the column as text");
-        self.detected.encoding.map_or(binary, Problem::Encoding)
+    pub(crate) fn not_text(&self) -> RowProblem {
+        let binary = RowProblem::Unusable("a value", "is binary; export the column as text");
+        self.detected.encoding.map_or(binary, RowProblem::Encoding)
     }
 
-    pub(crate) fn invalid(&mut self, line: u64, problem: &Problem) -> Result<(), ReadError> {
+    pub(crate) fn invalid(&mut self, line: u64, problem: &RowProblem) -> Result<(), FileReadError> {
         self.has_any = true;
         let element = self.context.element;
-        self.tell(Event::Invalid {
+        self.tell(ReaderEvent::Invalid {
             line,
             element,
             problem,
@@ -400,7 +405,7 @@ impl<'a> Rows<'a> {
         line: u64,
         kind: Warning,
         example: &[u8],
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), FileReadError> {
         if self.warned.contains(&kind) {
             return Ok(());
         }
@@ -409,7 +414,7 @@ impl<'a> Rows<'a> {
             Warning::UnusedTimes => String::from_utf8_lossy(example).into_owned(),
             _ => shown(example),
         };
-        self.tell(Event::Warning {
+        self.tell(ReaderEvent::Warning {
             line,
             kind,
             example,
@@ -417,7 +422,10 @@ impl<'a> Rows<'a> {
     }
 
     /// Sends the end-of-file warnings and, even after an error, the totals.
-    pub(crate) fn finish(mut self, mut read: Result<(), ReadError>) -> Result<(), ReadError> {
+    pub(crate) fn finish(
+        mut self,
+        mut read: Result<(), FileReadError>,
+    ) -> Result<(), FileReadError> {
         let last = self.lines.max(1);
         if read.is_ok() && !self.has_any {
             read = self.warn(last, Warning::Empty, self.name.as_bytes());
@@ -431,11 +439,11 @@ impl<'a> Rows<'a> {
         read.and(self.tell_end())
     }
 
-    fn tell_end(&mut self) -> Result<(), ReadError> {
+    fn tell_end(&mut self) -> Result<(), FileReadError> {
         let lines = self.lines;
         let trimmed = self.trimmed;
         let waiting = self.backlog.as_ref().map_or(0, |backlog| backlog.len);
-        self.tell(Event::End {
+        self.tell(ReaderEvent::End {
             lines,
             trimmed,
             waiting,

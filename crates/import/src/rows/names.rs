@@ -7,22 +7,22 @@ use std::borrow::Cow;
 
 use headcount_model::{BYTE_ORDER_MARK, NameError, csv_unescaped};
 
-use super::Rows;
-use crate::options::Role;
+use super::RowValidator;
+use crate::options::ColumnRole;
 use crate::quote::shown;
 use crate::suspect::Suspect;
 use crate::total::is_label;
 use crate::value::{NOT_TEXT, Value};
-use crate::{Format, Problem, ReadError, Warning};
+use crate::{FileFormat, FileReadError, RowProblem, Warning};
 
-impl Rows<'_> {
+impl RowValidator<'_> {
     /// The id or the tenant in a cell.
     pub(super) fn name<'v>(
         &self,
-        role: Role,
+        role: ColumnRole,
         value: &'v Value<'_>,
         check: impl Fn(&str) -> Result<(), NameError>,
-    ) -> Result<Cow<'v, str>, Problem> {
+    ) -> Result<Cow<'v, str>, RowProblem> {
         let what = role.name();
         let text = match value {
             Value::Text(bytes) => {
@@ -31,15 +31,15 @@ impl Rows<'_> {
             }
             Value::Joined(bytes) => str::from_utf8(bytes).map_err(|_| self.not_text())?.into(),
             Value::Number(text) | Value::Rounded(text) => Cow::from(&**text),
-            Value::Null => return Err(Problem::NoValue(what, "is null")),
-            Value::Missing => return Err(Problem::NoValue(what, "is missing")),
-            Value::Time(_) => return Err(Problem::Unusable(what, NOT_TEXT)),
-            Value::Unusable(why) => return Err(Problem::Unusable(what, why)),
+            Value::Null => return Err(RowProblem::NoValue(what, "is null")),
+            Value::Missing => return Err(RowProblem::NoValue(what, "is missing")),
+            Value::Time(_) => return Err(RowProblem::Unusable(what, NOT_TEXT)),
+            Value::Unusable(why) => return Err(RowProblem::Unusable(what, why)),
         };
         match check(&text) {
             Ok(()) => self.refuse_suspect(role, &text).map(|()| text),
-            Err(NameError::Empty) => Err(Problem::NoValue(what, "must not be empty")),
-            Err(error) => Err(Problem::Name(what, error, shown(&*text))),
+            Err(NameError::Empty) => Err(RowProblem::NoValue(what, "must not be empty")),
+            Err(error) => Err(RowProblem::Name(what, error, shown(&*text))),
         }
     }
 
@@ -52,8 +52,8 @@ impl Rows<'_> {
 
     /// Fails if `text` can't be trusted in this role.
     #[inline]
-    pub(crate) fn refuse_suspect(&self, role: Role, text: &str) -> Result<(), Problem> {
-        let as_id = || (role == Role::Id && is_label(text)).then_some(Suspect::Total);
+    pub(crate) fn refuse_suspect(&self, role: ColumnRole, text: &str) -> Result<(), RowProblem> {
+        let as_id = || (role == ColumnRole::Id && is_label(text)).then_some(Suspect::Total);
         let suspect = match Suspect::of(text).or_else(as_id) {
             _ if self.is_garbled(text) => Suspect::Garbled,
             Some(suspect) if suspect.is_refused_as(role, text) && !self.has_exact_names() => {
@@ -64,12 +64,12 @@ impl Rows<'_> {
         if self.options.is_literal(text.as_bytes()) {
             return Ok(());
         }
-        Err(Problem::Suspect(role.name(), text.to_owned(), suspect))
+        Err(RowProblem::Suspect(role.name(), text.to_owned(), suspect))
     }
 
     /// Warns of an id or a tenant that counts as written, but may not be meant so.
     #[inline]
-    pub(crate) fn check_spelling(&mut self, line: u64, value: &str) -> Result<(), ReadError> {
+    pub(crate) fn check_spelling(&mut self, line: u64, value: &str) -> Result<(), FileReadError> {
         match self.warning_of(value).filter(|_| !self.has_exact_names()) {
             Some(kind) => self.warn(line, kind, value.as_bytes()),
             None => Ok(()),
@@ -77,7 +77,7 @@ impl Rows<'_> {
     }
 
     pub(super) fn warning_of(&self, value: &str) -> Option<Warning> {
-        let json = [Format::Json.name(), Format::Ndjson.name()];
+        let json = [FileFormat::Json.name(), FileFormat::Ndjson.name()];
         let may_be_escaped = || !self.is_own_export && !json.contains(&self.detected.format);
         if csv_unescaped(value).is_some() && !self.reads_shown() && may_be_escaped() {
             return Some(Warning::Escaped);

@@ -8,11 +8,11 @@ use std::borrow::Cow;
 use headcount_calendar::{Numbers, parse_instant_ms};
 use headcount_model::{Decimal, csv_unescaped};
 
-use super::Rows;
-use crate::options::Role;
+use super::RowValidator;
+use crate::options::ColumnRole;
 use crate::time::without_format;
 use crate::value::Value;
-use crate::{Event, Problem, ReadError, Shown, ShownTime};
+use crate::{FileReadError, ReaderEvent, RowProblem, Shown, ShownTime};
 
 const MAY_BE_ESCAPED: &str = "has an apostrophe that a CSV export may have added for \
     spreadsheets. Void an unchanged export, or write the rows as NDJSON, which escapes nothing";
@@ -40,7 +40,7 @@ fn time_of(value: &Value<'_>) -> Option<i64> {
     i64::try_from(moment.microseconds(None)? / 1_000).ok()
 }
 
-impl Rows<'_> {
+impl RowValidator<'_> {
     /// Whether the rows' further cells matter. An id that is made of its row proves them already.
     #[inline]
     pub(crate) fn reads_shown(&self) -> bool {
@@ -48,24 +48,24 @@ impl Rows<'_> {
     }
 
     /// Notes what the next row shows. `field` returns the cell or the field with a name.
-    pub(crate) fn note_shown<'v>(&mut self, field: impl Fn(&str, Role) -> Value<'v>) {
+    pub(crate) fn note_shown<'v>(&mut self, field: impl Fn(&str, ColumnRole) -> Value<'v>) {
         self.context.shown = Shown::default();
-        let time_in = |name: &str| time_of(&field(name, Role::Time)).map(ShownTime::At);
+        let time_in = |name: &str| time_of(&field(name, ColumnRole::Time)).map(ShownTime::At);
         if self.options.readings.is_none() {
             self.context.shown.time =
                 (self.unused_times.as_deref().and_then(time_in)).unwrap_or_default();
             return;
         }
         let time = time_in("time").unwrap_or_default();
-        let revision = text_of(&field("revision", Role::Dimension));
+        let revision = text_of(&field("revision", ColumnRole::Dimension));
         let revision = revision.and_then(|text| text.parse().ok());
-        let meter = text_of(&field("meter", Role::Dimension)).map(|meter| {
+        let meter = text_of(&field("meter", ColumnRole::Dimension)).map(|meter| {
             let unescaped = self.unescaped("meter", &meter).map(Cow::into_owned);
             let meter = unescaped.unwrap_or_else(|_| meter.to_string());
             // Only an export of readings has revisions. In the others, `value` is no single amount.
             (
                 meter,
-                revision.and_then(|_| amount_of(&field("value", Role::Amount))),
+                revision.and_then(|_| amount_of(&field("value", ColumnRole::Amount))),
             )
         });
         self.context.shown = Shown {
@@ -76,13 +76,13 @@ impl Rows<'_> {
     }
 
     /// Sends what the current row shows.
-    pub(crate) fn tell_shown(&mut self) -> Result<(), ReadError> {
+    pub(crate) fn tell_shown(&mut self) -> Result<(), FileReadError> {
         let mut shown = std::mem::take(&mut self.context.shown);
         let has_times = self.options.readings.is_none() && self.unused_times.is_some();
         if has_times && shown.time == ShownTime::Absent {
             shown.time = ShownTime::Unread;
         }
-        self.tell(Event::Shown(&shown))
+        self.tell(ReaderEvent::Shown(&shown))
     }
 
     /// The name that a table's `cell` stands for. A void is permanent, so it refuses a doubtful
@@ -91,7 +91,7 @@ impl Rows<'_> {
         &self,
         what: &'static str,
         cell: &'t str,
-    ) -> Result<Cow<'t, str>, Problem> {
+    ) -> Result<Cow<'t, str>, RowProblem> {
         let Some(name) = csv_unescaped(cell).filter(|_| self.is_text_table()) else {
             return Ok(cell.into());
         };
@@ -100,7 +100,7 @@ impl Rows<'_> {
         } else if !self.reads_shown() {
             Ok(cell.into())
         } else {
-            Err(Problem::Cell(
+            Err(RowProblem::Cell(
                 what,
                 crate::quote::shown(cell),
                 MAY_BE_ESCAPED,

@@ -8,13 +8,15 @@ use std::borrow::{Borrow, Cow};
 use headcount_calendar::parse_time_us;
 use headcount_model::{Decimal, REVISION_MAX, check_dimension};
 
-use super::Rows;
-use crate::options::Role;
+use super::RowValidator;
+use crate::options::ColumnRole;
 use crate::quote::shown;
 use crate::survey::Misread;
 use crate::time::{Times, without_format};
 use crate::value::Value;
-use crate::{Event, NamedColumn, Problem, ReadError, Reading, ReadingOptions, amount};
+use crate::{
+    FileReadError, ImportedReading, NamedColumn, ReaderEvent, ReadingOptions, RowProblem, amount,
+};
 
 const NO_VALUES: &str = "has none of the values; --null '' leaves such rows out";
 const NO_REVISION: &str = "must be a whole number below 2^63, or a time; one without an offset \
@@ -28,18 +30,18 @@ pub(crate) const NO_DIMENSION: &str = "must have at most 512 bytes, and no chara
 
 /// The amounts of a row.
 #[derive(Default)]
-pub(super) struct Amounts {
+pub(super) struct RowAmounts {
     /// One for each meter, unless it is left out or invalid.
     pub values: Vec<Option<Decimal>>,
     /// The currencies that the amounts show, each with the index of its meter.
     currencies: Vec<(usize, &'static str)>,
     /// Of the first invalid amount.
-    problem: Option<Problem>,
+    problem: Option<RowProblem>,
     /// Whether an invalid amount has digits, and so is no mere word.
     pub is_malformed: bool,
 }
 
-impl Rows<'_> {
+impl RowValidator<'_> {
     /// Processes a row whose id, tenant and time are validated. `more` has its values, then its
     /// dimensions, then its revision.
     pub(super) fn reading<'v>(
@@ -48,9 +50,9 @@ impl Rows<'_> {
         [id, tenant]: [&str; 2],
         time_ms: Option<i64>,
         options: &ReadingOptions,
-        amounts: Amounts,
+        amounts: RowAmounts,
         more: &[impl Borrow<Value<'v>>],
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), FileReadError> {
         let revision = match self.revision(options, more.last().map(Borrow::borrow)) {
             Ok(revision) => revision,
             Err(problem) => return self.invalid(line, &problem),
@@ -62,7 +64,7 @@ impl Rows<'_> {
         let texts = &more[values.len()..];
         if !values.is_empty() && values.iter().all(Option::is_none) {
             return if self.options.nulls.is_empty() {
-                self.invalid(line, &Problem::Unusable("the row", NO_VALUES))
+                self.invalid(line, &RowProblem::Unusable("the row", NO_VALUES))
             } else {
                 self.null()
             };
@@ -81,7 +83,7 @@ impl Rows<'_> {
         self.tell_units(line, tenant, &amounts.currencies)?;
         self.note_valid(line, tenant)?;
         let posted = std::mem::take(&mut self.context.posted);
-        let mut reading = Reading {
+        let mut reading = ImportedReading {
             id,
             tenant,
             time_ms,
@@ -96,11 +98,16 @@ impl Rows<'_> {
             reading.columns = &posted.columns;
             (reading.values, reading.dimensions) = (&posted.values, &posted.dimensions);
         }
-        self.tell(Event::Reading { line, reading })
+        self.tell(ReaderEvent::Reading { line, reading })
     }
 
     /// Warns if an export may have changed a dimension.
-    fn warn_of_dimension(&mut self, line: u64, column: &str, text: &str) -> Result<(), ReadError> {
+    fn warn_of_dimension(
+        &mut self,
+        line: u64,
+        column: &str,
+        text: &str,
+    ) -> Result<(), FileReadError> {
         let Some(kind) = self.warning_of(text) else {
             return Ok(());
         };
@@ -109,7 +116,7 @@ impl Rows<'_> {
             return Ok(());
         }
         self.warned_dimensions.push((kind, column.to_owned()));
-        self.tell(Event::DimensionWarning {
+        self.tell(ReaderEvent::DimensionWarning {
             line,
             column,
             kind,
@@ -127,7 +134,11 @@ impl Rows<'_> {
     }
 
     /// `last` is the row's last wanted value.
-    fn revision(&self, options: &ReadingOptions, last: Option<&Value<'_>>) -> Result<u64, Problem> {
+    fn revision(
+        &self,
+        options: &ReadingOptions,
+        last: Option<&Value<'_>>,
+    ) -> Result<u64, RowProblem> {
         if let (Some(column), Some(value)) = (&options.revision_column, last) {
             let refused = || problem("revision", column, value, NO_REVISION);
             return revision_of(value, self.times.as_ref()).ok_or_else(refused);
@@ -135,7 +146,7 @@ impl Rows<'_> {
         let is_read = !options.values.is_empty() || options.as_posted;
         match options.revision {
             None if is_read && self.context.has_invalid_revision => {
-                Err(Problem::Unusable("revision", INVALID_REVISION))
+                Err(RowProblem::Unusable("revision", INVALID_REVISION))
             }
             given => Ok(given.or(self.context.revision).unwrap_or(0)),
         }
@@ -145,14 +156,14 @@ impl Rows<'_> {
     pub(super) fn tell_left_out<'v>(
         &mut self,
         more: &[impl Borrow<Value<'v>>],
-    ) -> Result<Vec<Option<Decimal>>, ReadError> {
+    ) -> Result<Vec<Option<Decimal>>, FileReadError> {
         let mut values = Vec::new();
         for (at, (named, value)) in self.options.value_columns().iter().zip(more).enumerate() {
             let amount = self.amount(at, value.borrow()).ok().flatten();
             values.push(amount.map(|(value, _)| value));
             if let Some((value, _)) = amount {
                 let meter = &named.name;
-                self.tell(Event::LeftOut { meter, value })?;
+                self.tell(ReaderEvent::LeftOut { meter, value })?;
             }
         }
         Ok(values)
@@ -164,10 +175,10 @@ impl Rows<'_> {
         &mut self,
         line: u64,
         more: &[impl Borrow<Value<'v>>],
-    ) -> Result<Amounts, ReadError> {
-        let mut amounts = Amounts {
+    ) -> Result<RowAmounts, FileReadError> {
+        let mut amounts = RowAmounts {
             values: vec![None; self.options.meters()],
-            ..Amounts::default()
+            ..RowAmounts::default()
         };
         for (at, (named, value)) in self.options.value_columns().iter().zip(more).enumerate() {
             let value = value.borrow();
@@ -230,7 +241,7 @@ impl Rows<'_> {
         at: usize,
         value: &'v Value<'_>,
         column: &NamedColumn,
-    ) -> Result<Cow<'v, str>, Problem> {
+    ) -> Result<Cow<'v, str>, RowProblem> {
         let refused = |why| problem("dimension", &column.column, value, why);
         let text: Cow<'_, str> = match value.spelt().map_err(refused)? {
             _ if self.is_null(at, value) => "".into(),
@@ -243,7 +254,8 @@ impl Rows<'_> {
             Cow::Owned(bytes) => String::from_utf8_lossy(&bytes).into_owned().into(),
         };
         check_dimension(&text).map_err(|_| refused(NO_DIMENSION))?;
-        self.refuse_suspect(Role::Dimension, &text).map(|()| text)
+        self.refuse_suspect(ColumnRole::Dimension, &text)
+            .map(|()| text)
     }
 }
 
@@ -268,8 +280,8 @@ fn revision_of(value: &Value<'_>, times: Option<&Times<'_>>) -> Option<u64> {
     })
 }
 
-fn problem(what: &'static str, column: &str, value: &Value<'_>, why: &'static str) -> Problem {
+fn problem(what: &'static str, column: &str, value: &Value<'_>, why: &'static str) -> RowProblem {
     let text = value.spelt().ok().filter(|text| !text.is_empty());
     let text = text.map(|text| shown(text) + " ").unwrap_or_default();
-    Problem::Cell(what, format!("{text}of {}", shown(column)), why)
+    RowProblem::Cell(what, format!("{text}of {}", shown(column)), why)
 }

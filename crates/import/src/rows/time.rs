@@ -2,23 +2,23 @@
 //!
 //! Invariant: a flag that every row would need fails the file, even with `--skip-invalid`.
 
-use super::Rows;
+use super::RowValidator;
 use crate::quote::shown;
 use crate::value::{NOT_TEXT, Value};
-use crate::{Problem, ReadError, TimeFault, Warning};
+use crate::{FileReadError, RowProblem, TimeFault, Warning};
 
 const MIXED: &str = "is in a column that has both dates and text, as when a spreadsheet has \
     converted only some, with day and month swapped. Import the original again; if the dates are \
     right, name the form of the text with --time-format";
 
-impl Rows<'_> {
+impl RowValidator<'_> {
     /// The time of a row in Unix milliseconds.
     pub(super) fn time(
         &mut self,
         line: u64,
         value: &Value<'_>,
-    ) -> Result<Result<i64, Problem>, ReadError> {
-        let unusable = |why| Ok(Err(Problem::Unusable("time", why)));
+    ) -> Result<Result<i64, RowProblem>, FileReadError> {
+        let unusable = |why| Ok(Err(RowProblem::Unusable("time", why)));
         let (times, text) = match (&mut self.times, value) {
             (_, Value::Null) => return unusable("is null"),
             (None, _)
@@ -50,7 +50,7 @@ impl Rows<'_> {
         let is_given = (self.options.time.as_ref()).is_some_and(|time| time.format.is_some());
         let fault = match dated {
             Ok(_) if times.is_mixed() && !is_given => {
-                return Err(ReadError::Line(
+                return Err(FileReadError::Line(
                     line,
                     format!("time {} {MIXED}", shown(example())),
                 ));
@@ -73,9 +73,9 @@ impl Rows<'_> {
         line: u64,
         (text, quoted): (&str, String),
         fault: TimeFault,
-    ) -> Result<Problem, ReadError> {
+    ) -> Result<RowProblem, FileReadError> {
         let Some(times) = &self.times else {
-            return Ok(Problem::Time(quoted, fault));
+            return Ok(RowProblem::Time(quoted, fault));
         };
         let start = times.start_of(text);
         // A total above the rows has its label here.
@@ -88,14 +88,13 @@ impl Rows<'_> {
             .filter(|_| is_misfit)
         {
             Some(why) => self.contradiction(line, format!("time {quoted} {why}")),
-            None if fault.lacks_flag() && !times.has_any() && !is_words => Err(ReadError::Line(
-                line,
-                Problem::Time(quoted, fault).to_string(),
-            )),
+            None if fault.lacks_flag() && !times.has_any() && !is_words => Err(
+                FileReadError::Line(line, RowProblem::Time(quoted, fault).to_string()),
+            ),
             None if is_misfit && times.fits_swapped(&start) => {
-                Ok(Problem::Time(quoted, TimeFault::Swapped))
+                Ok(RowProblem::Time(quoted, TimeFault::Swapped))
             }
-            None => Ok(Problem::Time(quoted, fault)),
+            None => Ok(RowProblem::Time(quoted, fault)),
         }
     }
 }

@@ -9,11 +9,11 @@ use std::ops::RangeInclusive;
 
 use headcount_model::Decimal;
 
-use super::Rows;
+use super::RowValidator;
 use crate::quote::shown;
 use crate::total::{SHAPES, is_near, says_total, shape};
 use crate::value::Value;
-use crate::{Event, Format, Problem, ReadError, Warning};
+use crate::{FileFormat, FileReadError, ReaderEvent, RowProblem, Warning};
 
 /// The most rows that wait for the end of their table. Earlier ones are judged by the rows so far.
 const WAITING_ROWS_MAX: usize = 100;
@@ -33,7 +33,7 @@ pub(crate) struct Undated {
     /// One for each meter. There are none if the row is short, or the file has no amounts.
     pub amounts: Vec<Option<Decimal>>,
     /// Why the row is invalid, unless it is left out.
-    pub problem: Problem,
+    pub problem: RowProblem,
 }
 
 /// What is known about the current table.
@@ -56,7 +56,7 @@ impl Undated {
         line: u64,
         id: &[u8],
         mut cells: impl Iterator<Item = &'c [u8]> + Clone,
-        problem: Problem,
+        problem: RowProblem,
     ) -> Self {
         Self {
             line,
@@ -107,7 +107,7 @@ impl Table {
     }
 }
 
-impl Rows<'_> {
+impl RowValidator<'_> {
     /// Adds a row with a time to the sums.
     #[inline]
     pub(super) fn add_dated(
@@ -115,7 +115,7 @@ impl Rows<'_> {
         line: u64,
         id: &Value<'_>,
         amounts: &[Option<Decimal>],
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), FileReadError> {
         let table = &mut self.table;
         let first = (table.dated_lines.as_ref()).map_or(line, |lines| *lines.start());
         table.dated_lines = Some(first..=line);
@@ -133,7 +133,7 @@ impl Rows<'_> {
     }
 
     /// Keeps a row without a time until the sums of its table are known.
-    pub(crate) fn add_undated(&mut self, row: Undated) -> Result<(), ReadError> {
+    pub(crate) fn add_undated(&mut self, row: Undated) -> Result<(), FileReadError> {
         self.has_any = true;
         self.table.waiting.push_back((row, self.context.element));
         if self.table.waiting.len() > WAITING_ROWS_MAX {
@@ -147,7 +147,7 @@ impl Rows<'_> {
         (self.table.waiting.back()).is_some_and(|(row, _)| row.line + 1 == line)
     }
 
-    fn judge_undated(&mut self, at: usize) -> Result<(), ReadError> {
+    fn judge_undated(&mut self, at: usize) -> Result<(), FileReadError> {
         let Some((row, element)) = self.table.waiting.remove(at) else {
             return Ok(());
         };
@@ -160,11 +160,11 @@ impl Rows<'_> {
         };
         if !is_left_out {
             let problem = &if row.has_amount() {
-                Problem::NoTotal(Box::new(row.problem), row.text)
+                RowProblem::NoTotal(Box::new(row.problem), row.text)
             } else {
                 row.problem
             };
-            return self.tell(Event::Invalid {
+            return self.tell(ReaderEvent::Invalid {
                 line,
                 element,
                 problem,
@@ -172,23 +172,23 @@ impl Rows<'_> {
         }
         if self.undated_named < NAMED_ROWS_MAX {
             self.undated_named += 1;
-            self.tell(Event::Warning {
+            self.tell(ReaderEvent::Warning {
                 line,
                 kind: Warning::Totals,
                 example: &row.text,
             })?;
         }
-        self.tell(Event::Null)
+        self.tell(ReaderEvent::Null)
     }
 
     /// Whether the file is CSV or a sheet, which people edit and exports decorate.
     pub(super) fn is_text_table(&self) -> bool {
-        let formats = [Format::Csv, Format::Xlsx].map(Format::name);
+        let formats = [FileFormat::Csv, FileFormat::Xlsx].map(FileFormat::name);
         formats.contains(&self.detected.format)
     }
 
     /// Ends a table, and judges its rows without a time.
-    pub(crate) fn end_table(&mut self) -> Result<(), ReadError> {
+    pub(crate) fn end_table(&mut self) -> Result<(), FileReadError> {
         if self.backlog.is_some() {
             return Ok(());
         }

@@ -4,31 +4,31 @@
 
 use std::borrow::Borrow;
 
-use super::Rows;
+use super::RowValidator;
 use crate::seekable::no_copy;
 use crate::source::Earlier;
-use crate::survey::{Backlog, Decision, Extent};
+use crate::survey::{ColumnExtent, HeldRows, SettledSpelling};
 use crate::value::Value;
-use crate::{Event, Format, Problem, ReadError};
+use crate::{FileFormat, FileReadError, ReaderEvent, RowProblem};
 
 fn text_of<'v>(value: &'v Value<'_>) -> Option<&'v str> {
     Some(str::from_utf8(value.filled()?).ok()?.trim())
 }
 
-impl Rows<'_> {
+impl RowValidator<'_> {
     /// Surveys a row, and returns whether it must wait. Otherwise no earlier row waits any more.
     pub(super) fn must_wait<'v, V: Borrow<Value<'v>>>(
         &mut self,
         line: u64,
         value: &impl Fn(usize) -> V,
-    ) -> Result<bool, ReadError> {
+    ) -> Result<bool, FileReadError> {
         self.survey_cells(line, value);
         if self.survey.has_doubt() {
             let is_pipe = self.is_pipe();
             self.settle(if is_pipe {
-                Extent::StartOfPipe
+                ColumnExtent::StartOfPipe
             } else {
-                Extent::StartOfFile
+                ColumnExtent::StartOfFile
             });
         }
         if !self.survey.has_doubt() {
@@ -36,17 +36,17 @@ impl Rows<'_> {
         }
         if self.backlog.is_none() && self.is_pipe() {
             let (line, doubt) = self.doubt();
-            self.tell(Event::Waiting {
+            self.tell(ReaderEvent::Waiting {
                 line,
                 doubt: &doubt,
             })?;
         }
-        let backlog = self.backlog.get_or_insert_with(Backlog::new);
+        let backlog = self.backlog.get_or_insert_with(HeldRows::new);
         backlog.begin_row(line, &self.context).map_err(no_copy)?;
         for at in 0..self.wanted.len() {
             backlog.add(value(at).borrow()).map_err(no_copy)?;
         }
-        self.tell(Event::Checking).map(|()| true)
+        self.tell(ReaderEvent::Checking).map(|()| true)
     }
 
     /// Shows a row's cells to the survey. A row that is going to be left out decides nothing.
@@ -72,19 +72,19 @@ impl Rows<'_> {
     }
 
     /// Ends the survey, and checks the rows that have waited for that.
-    pub(super) fn end_survey(&mut self) -> Result<(), ReadError> {
-        self.settle(Extent::Whole);
+    pub(super) fn end_survey(&mut self) -> Result<(), FileReadError> {
+        self.settle(ColumnExtent::Whole);
         if self.survey.has_doubt() {
             let (line, doubt) = self.doubt();
-            return Err(ReadError::Line(line, doubt));
+            return Err(FileReadError::Line(line, doubt));
         }
-        if let Some(Decision { witness, flag }) = self.survey.dates.swapped() {
+        if let Some(SettledSpelling { witness, flag }) = self.survey.dates.swapped() {
             let why = format!(
                 "time {} is valid only with day and month swapped, and no row of the file speaks \
                  against that; use {flag}, or correct the row",
                 witness.cell
             );
-            return Err(ReadError::Line(witness.line, why));
+            return Err(FileReadError::Line(witness.line, why));
         }
         self.release()
     }
@@ -94,11 +94,11 @@ impl Rows<'_> {
         matches!(self.earlier, Earlier::Unknown) && self.detected.encoding.is_some()
     }
 
-    fn settle(&mut self, extent: Extent) {
+    fn settle(&mut self, extent: ColumnExtent) {
         // Spreadsheets write amounts as their locale shows them. Those with decimal commas save
         // CSV with semicolons.
         let is_of_spreadsheet = matches!(self.detected.delimiter, Some(';' | '\t' | '|'))
-            || self.detected.format == Format::Xlsx.name();
+            || self.detected.format == FileFormat::Xlsx.name();
         (self.survey).settle(extent, !is_of_spreadsheet, self.times.as_mut());
     }
 
@@ -118,7 +118,7 @@ impl Rows<'_> {
     }
 
     /// Reports the decisions, and checks the rows that have waited for them.
-    fn release(&mut self) -> Result<(), ReadError> {
+    fn release(&mut self) -> Result<(), FileReadError> {
         while let Some(decision) = self.survey.decisions.pop() {
             self.tell_decision(&decision)?;
         }
@@ -136,8 +136,11 @@ impl Rows<'_> {
         Ok(())
     }
 
-    pub(super) fn tell_decision(&mut self, decision: &Decision) -> Result<(), ReadError> {
-        self.tell(Event::Decided {
+    pub(super) fn tell_decision(
+        &mut self,
+        decision: &SettledSpelling,
+    ) -> Result<(), FileReadError> {
+        self.tell(ReaderEvent::Decided {
             line: decision.witness.line,
             example: &decision.witness.cell,
             flag: &decision.flag,
@@ -146,11 +149,15 @@ impl Rows<'_> {
 
     /// The problem of a cell that contradicts its column. Either may be wrong, so a file is refused
     /// even with `--skip-invalid`. A pipe's earlier rows are posted already.
-    pub(super) fn contradiction(&self, line: u64, why: String) -> Result<Problem, ReadError> {
+    pub(super) fn contradiction(
+        &self,
+        line: u64,
+        why: String,
+    ) -> Result<RowProblem, FileReadError> {
         if self.is_pipe() {
-            Ok(Problem::Contradiction(why))
+            Ok(RowProblem::Contradiction(why))
         } else {
-            Err(ReadError::Line(line, why))
+            Err(FileReadError::Line(line, why))
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use headcount_model::Decimal;
 
-use super::{Decision, Doubt, Witness};
+use super::{AmbiguousCell, SettledSpelling, Witness};
 use crate::amount::{self, MISFIT};
 use crate::value::Value;
 
@@ -82,8 +82,8 @@ impl AmountSurvey {
         self.doubt.is_some() || self.has_idle_doubt && self.point.is_none()
     }
 
-    pub(super) fn doubt(&self) -> Option<Doubt> {
-        Some(Doubt {
+    pub(super) fn doubt(&self) -> Option<AmbiguousCell> {
+        Some(AmbiguousCell {
             what: "value",
             witness: self.doubt.clone()?,
             flags: "the character before the decimals, with --decimal '.' or --decimal ','"
@@ -103,12 +103,12 @@ impl AmountSurvey {
     }
 
     /// The decision, once, and only if it has changed how `cell` or an earlier one is read.
-    pub(crate) fn untold(&mut self, cell: &Value<'_>) -> Option<Decision> {
+    pub(crate) fn untold(&mut self, cell: &Value<'_>) -> Option<SettledSpelling> {
         self.is_notable |= !self.is_told && cell.filled().is_some_and(|text| text.contains(&b','));
         let proof = self.proof.as_ref();
         let witness = proof.filter(|_| self.is_notable && !self.is_told)?.clone();
         self.is_told = true;
         let flag = format!("--decimal '{}'", self.point());
-        Some(Decision { witness, flag })
+        Some(SettledSpelling { witness, flag })
     }
 }

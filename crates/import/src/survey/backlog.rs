@@ -46,7 +46,7 @@ pub(crate) struct Context {
 }
 
 /// A row is its line, its context and its values, each as a tag, a length and bytes.
-pub(crate) struct Backlog {
+pub(crate) struct HeldRows {
     /// The number of rows.
     pub len: u64,
     rows: BufWriter<SpooledTempFile>,
@@ -59,7 +59,7 @@ pub(crate) struct Replay {
     reasons: Vec<&'static str>,
 }
 
-impl Backlog {
+impl HeldRows {
     pub(crate) fn new() -> Self {
         Self {
             len: 0,

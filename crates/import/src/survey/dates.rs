@@ -8,7 +8,7 @@ use headcount_model::shell_flag;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::{Decision, Doubt, Witness};
+use super::{AmbiguousCell, SettledSpelling, Witness};
 use crate::time::{Moment, Range, TimeFormat, Times, fitting, without_format};
 
 pub(crate) enum DateSurvey {
@@ -70,7 +70,7 @@ impl DateSurvey {
         line: u64,
         cell: &str,
         times: &mut Times<'_>,
-    ) -> Option<Decision> {
+    ) -> Option<SettledSpelling> {
         if matches!(self, Self::Settled(_) | Self::Done) {
             return None;
         }
@@ -121,7 +121,7 @@ impl DateSurvey {
         let [only] = &formats[..] else { return None };
         let flag = flag(only);
         *self = Self::Settled(witness());
-        Some(Decision {
+        Some(SettledSpelling {
             witness: witness(),
             flag,
         })
@@ -131,12 +131,12 @@ impl DateSurvey {
         matches!(self, Self::Open { doubt: Some(_), .. })
     }
 
-    pub(super) fn doubt(&self) -> Option<Doubt> {
+    pub(super) fn doubt(&self) -> Option<AmbiguousCell> {
         let Self::Open { formats, doubt, .. } = self else {
             return None;
         };
         let flags = Vec::from_iter(formats.iter().map(flag)).join(" or ");
-        Some(Doubt {
+        Some(AmbiguousCell {
             what: "time",
             witness: doubt.clone()?,
             flags: format!("its form, with {flags}"),
@@ -158,12 +158,12 @@ impl DateSurvey {
     }
 
     /// If the column speaks only for day and month swapped: the cell that does, and the remedy.
-    pub(crate) fn swapped(&self) -> Option<Decision> {
+    pub(crate) fn swapped(&self) -> Option<SettledSpelling> {
         let Self::Given { swapped, against } = self else {
             return None;
         };
         let witness = against.clone()?;
         let flag = flag(swapped);
-        Some(Decision { witness, flag })
+        Some(SettledSpelling { witness, flag })
     }
 }

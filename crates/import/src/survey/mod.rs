@@ -2,7 +2,7 @@
 //! spellings, and each cell strikes out those that it does not fit.
 //!
 //! Invariant: a cell is read only if all remaining spellings give it the same value. From the first
-//! cell for which they differ, rows wait in the [`Backlog`] until one spelling is left.
+//! cell for which they differ, rows wait in the [`HeldRows`] until one spelling is left.
 
 mod amounts;
 mod backlog;
@@ -12,10 +12,10 @@ mod ranges;
 use std::fmt;
 
 pub(crate) use self::amounts::{AmountSurvey, Misread};
-pub(crate) use self::backlog::{Backlog, Context, Posted};
+pub(crate) use self::backlog::{Context, HeldRows, Posted};
 pub(crate) use self::dates::DateSurvey;
 use self::ranges::RangeSurvey;
-use crate::Options;
+use crate::ImportOptions;
 use crate::quote::shown;
 use crate::time::Times;
 
@@ -41,13 +41,13 @@ impl fmt::Display for Witness {
 }
 
 /// A spelling that a column has settled, and the flag that says the same.
-pub(crate) struct Decision {
+pub(crate) struct SettledSpelling {
     pub witness: Witness,
     pub flag: String,
 }
 
 /// The first cell of a column that can be read in several ways, and the flags that choose one.
-pub(crate) struct Doubt {
+pub(crate) struct AmbiguousCell {
     /// `time` or `value`.
     pub what: &'static str,
     pub witness: Witness,
@@ -56,7 +56,7 @@ pub(crate) struct Doubt {
 
 /// How much of a column is known, which tells how much evidence a decision needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Extent {
+pub(crate) enum ColumnExtent {
     /// The first rows of a file. Only a proof decides, because the rest can be awaited.
     StartOfFile,
     /// The rows of a pipe so far. The rest may take days, so the usual spelling decides too.
@@ -65,17 +65,17 @@ pub(crate) enum Extent {
 }
 
 /// The surveys of a file's columns.
-pub(crate) struct Survey {
+pub(crate) struct FileSurvey {
     pub dates: DateSurvey,
     pub ranges: RangeSurvey,
     /// One for each meter.
     pub amounts: Vec<AmountSurvey>,
     /// The decisions that are not reported yet.
-    pub decisions: Vec<Decision>,
+    pub decisions: Vec<SettledSpelling>,
 }
 
-impl Survey {
-    pub(crate) fn new(options: &Options) -> Self {
+impl FileSurvey {
+    pub(crate) fn new(options: &ImportOptions) -> Self {
         let decimal = options
             .readings
             .as_ref()
@@ -100,7 +100,7 @@ impl Survey {
     /// usually a plain number in this kind of file.
     pub(crate) fn settle(
         &mut self,
-        extent: Extent,
+        extent: ColumnExtent,
         has_plain_points: bool,
         times: Option<&mut Times<'_>>,
     ) {
@@ -110,11 +110,11 @@ impl Survey {
             times.suffix = Some(suffix);
             self.decisions.push(decision);
         }
-        if extent != Extent::StartOfFile {
+        if extent != ColumnExtent::StartOfFile {
             (self.amounts.iter_mut()).for_each(|column| column.has_idle_doubt = false);
         }
         let has_comma = || self.amounts.iter().any(|column| column.point() == ',');
-        if has_plain_points && extent != Extent::StartOfFile && !has_comma() {
+        if has_plain_points && extent != ColumnExtent::StartOfFile && !has_comma() {
             self.amounts.iter_mut().for_each(AmountSurvey::assume_plain);
         }
     }
@@ -125,7 +125,7 @@ impl Survey {
             || self.amounts.iter().any(AmountSurvey::has_doubt)
     }
 
-    pub(crate) fn doubts(&self) -> impl Iterator<Item = Doubt> {
+    pub(crate) fn doubts(&self) -> impl Iterator<Item = AmbiguousCell> {
         let amounts = self.amounts.iter().filter_map(AmountSurvey::doubt);
         (self.dates.doubt().into_iter().chain(self.ranges.doubt())).chain(amounts)
     }

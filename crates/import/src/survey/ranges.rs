@@ -4,7 +4,7 @@
 //! lengths are equal. They have offsets only if one is too long for a range, or if only the starts
 //! vary.
 
-use super::{Decision, Doubt, Extent, Witness};
+use super::{AmbiguousCell, ColumnExtent, SettledSpelling, Witness};
 use crate::time::{Range, TimeSuffix};
 
 /// Meters report ranges of up to an hour, and shifts and tariffs last up to half a day.
@@ -49,23 +49,23 @@ impl RangeSurvey {
         }
     }
 
-    pub(super) fn settle(&mut self, extent: Extent) -> Option<(TimeSuffix, Decision)> {
+    pub(super) fn settle(&mut self, extent: ColumnExtent) -> Option<(TimeSuffix, SettledSpelling)> {
         self.first.as_ref()?;
         let ends_vary = self.has_other_end;
         let lengths_vary = self.has_other_length;
         let suffix = match extent {
             _ if self.proof.is_some() => TimeSuffix::Range,
-            Extent::StartOfFile => return None,
+            ColumnExtent::StartOfFile => return None,
             _ if self.has_too_long => TimeSuffix::Offset,
             _ if ends_vary && !lengths_vary => TimeSuffix::Range,
-            Extent::Whole if lengths_vary && !ends_vary => TimeSuffix::Offset,
+            ColumnExtent::Whole if lengths_vary && !ends_vary => TimeSuffix::Offset,
             _ => return None,
         };
         let (first, ..) = self.first.take()?;
         let witness = self.proof.take().unwrap_or(first);
         self.offset = (suffix == TimeSuffix::Offset).then(|| witness.clone());
         let flag = format!("--time-suffix {}", suffix.name());
-        Some((suffix, Decision { witness, flag }))
+        Some((suffix, SettledSpelling { witness, flag }))
     }
 
     /// How a time contradicts its column, if it is a range below times with offsets.
@@ -81,9 +81,9 @@ impl RangeSurvey {
         self.first.is_some()
     }
 
-    pub(super) fn doubt(&self) -> Option<Doubt> {
+    pub(super) fn doubt(&self) -> Option<AmbiguousCell> {
         let (witness, ..) = self.first.clone()?;
-        Some(Doubt {
+        Some(AmbiguousCell {
             what: "time",
             witness,
             flags: "what follows the dash, with --time-suffix range or --time-suffix offset".into(),

@@ -12,9 +12,9 @@ use headcount_model::BYTE_ORDER_MARK;
 use headcount_model::plural::counted_as;
 use memchr::{memchr2, memchr3};
 
-use super::Record;
+use super::TableRecord;
 use crate::buffer::{Buffer, line_ends};
-use crate::{Problem, Quotes, ROW_BYTES_MAX, ReadError};
+use crate::{FileReadError, Quotes, ROW_BYTES_MAX, RowProblem};
 
 /// How records are written.
 #[derive(Debug, Clone, Copy)]
@@ -29,21 +29,21 @@ pub(super) struct Dialect {
 
 /// The extent of a record with its line end.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Extent {
+pub(super) struct RecordExtent {
     pub bytes: usize,
     pub lines: u64,
 }
 
 /// A problem, and its offset in the record. The line after that offset begins another record.
-pub(super) type Fault = (Problem, usize);
+pub(super) type CsvFault = (RowProblem, usize);
 
 /// Parses the record at `offset` of the input into `record`, and consumes nothing.
 pub(super) fn peek(
     input: &mut Buffer<'_>,
     offset: usize,
     dialect: Dialect,
-    record: &mut Record,
-) -> Result<Result<Extent, Fault>, ReadError> {
+    record: &mut TableRecord,
+) -> Result<Result<RecordExtent, CsvFault>, FileReadError> {
     loop {
         let all = &input.buffered()[offset..];
         let fits = all.len() <= ROW_BYTES_MAX;
@@ -55,21 +55,22 @@ pub(super) fn peek(
         };
         match parser.record(record) {
             Ok(bytes) => {
-                return Ok(Ok(Extent {
+                return Ok(Ok(RecordExtent {
                     bytes,
                     lines: parser.lines,
                 }));
             }
-            Err(Stop::Short((problem, _))) if fits => match input.extend().map_err(ReadError::from)
-            {
-                Err(ReadError::Stopped) if problem == Problem::Unclosed => {
-                    let lines = line_ends(&input.buffered()[offset..]);
-                    let subject = counted_as(lines, "line is", "lines are");
-                    let why = format!("a quote is still open, so {subject} not loaded");
-                    return Err(ReadError::Line(record.line, why));
+            Err(Stop::Short((problem, _))) if fits => {
+                match input.extend().map_err(FileReadError::from) {
+                    Err(FileReadError::Stopped) if problem == RowProblem::Unclosed => {
+                        let lines = line_ends(&input.buffered()[offset..]);
+                        let subject = counted_as(lines, "line is", "lines are");
+                        let why = format!("a quote is still open, so {subject} not loaded");
+                        return Err(FileReadError::Line(record.line, why));
+                    }
+                    extended => extended?,
                 }
-                extended => extended?,
-            },
+            }
             Err(Stop::Short(fault) | Stop::Bad(fault)) => return Ok(Err(fault)),
         };
     }
@@ -77,8 +78,8 @@ pub(super) fn peek(
 
 enum Stop {
     /// The record continues past the buffered text. The fault applies if no more may be read.
-    Short(Fault),
-    Bad(Fault),
+    Short(CsvFault),
+    Bad(CsvFault),
 }
 
 struct Parser<'a> {
@@ -90,7 +91,7 @@ struct Parser<'a> {
 
 impl Parser<'_> {
     /// Returns the size of the record.
-    fn record(&mut self, record: &mut Record) -> Result<usize, Stop> {
+    fn record(&mut self, record: &mut TableRecord) -> Result<usize, Stop> {
         record.clear();
         let mut at = match self.text.strip_prefix(BYTE_ORDER_MARK.as_bytes()) {
             Some([b'"', ..]) => BYTE_ORDER_MARK.len(),
@@ -117,7 +118,7 @@ impl Parser<'_> {
     /// The byte at an offset; `None` at the end of the input.
     fn byte(&self, at: usize) -> Result<Option<u8>, Stop> {
         match self.text.get(at) {
-            None if !self.is_last => Err(Stop::Short((Problem::TooLong, at))),
+            None if !self.is_last => Err(Stop::Short((RowProblem::TooLong, at))),
             byte => Ok(byte.copied()),
         }
     }
@@ -129,7 +130,7 @@ impl Parser<'_> {
     }
 
     /// Reads a field. Returns the offset of the delimiter or line end after it.
-    fn unquoted(&self, start: usize, record: &mut Record) -> Result<usize, Stop> {
+    fn unquoted(&self, start: usize, record: &mut TableRecord) -> Result<usize, Stop> {
         let mut end = start;
         loop {
             let rest = &self.text[end..];
@@ -170,7 +171,7 @@ impl Parser<'_> {
     }
 
     /// Reads the field whose quote is at `opened`. Returns as [`Self::unquoted`] does.
-    fn quoted(&mut self, opened: usize, record: &mut Record) -> Result<usize, Stop> {
+    fn quoted(&mut self, opened: usize, record: &mut TableRecord) -> Result<usize, Stop> {
         let mut at = opened + 1;
         let escape = match self.dialect.quotes {
             Quotes::Backslash => b'\\',
@@ -179,9 +180,9 @@ impl Parser<'_> {
         loop {
             let Some(length) = memchr2(b'"', escape, &self.text[at..]) else {
                 return Err(match memchr2(b'\n', b'\r', &self.text[opened..]) {
-                    _ if self.is_last => Stop::Bad((Problem::Unclosed, opened)),
-                    Some(_) => Stop::Short((Problem::Unclosed, opened)),
-                    None => Stop::Short((Problem::TooLong, opened)),
+                    _ if self.is_last => Stop::Bad((RowProblem::Unclosed, opened)),
+                    Some(_) => Stop::Short((RowProblem::Unclosed, opened)),
+                    None => Stop::Short((RowProblem::TooLong, opened)),
                 });
             };
             record.text.extend_from_slice(&self.text[at..at + length]);
@@ -204,8 +205,8 @@ impl Parser<'_> {
             None | Some(b'\n' | b'\r') => Ok(end),
             Some(byte) if byte == self.dialect.delimiter => Ok(end),
             // The quote that seems to close the field belongs to a later row.
-            Some(_) if lines > 0 => Err(Stop::Bad((Problem::Unclosed, opened))),
-            Some(_) => Err(Stop::Bad((Problem::BehindQuote, opened))),
+            Some(_) if lines > 0 => Err(Stop::Bad((RowProblem::Unclosed, opened))),
+            Some(_) => Err(Stop::Bad((RowProblem::BehindQuote, opened))),
         }
     }
 }

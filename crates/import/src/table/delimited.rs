@@ -7,17 +7,17 @@ use std::io::BufRead;
 
 use headcount_model::BYTE_ORDER_MARK;
 
-use super::csv::{self, Dialect, Extent, Fault};
+use super::csv::{self, CsvFault, Dialect, RecordExtent};
 use super::detect::{RowFormat, allowed, announced, line_end};
 use super::directives;
 use super::header::{Header, has_columns};
-use super::{Record, is_like_time, without_marks};
+use super::{TableRecord, is_like_time, without_marks};
 use crate::buffer::{Buffer, line_ends};
-use crate::options::Role;
-use crate::rows::{Rows, Undated};
+use crate::options::ColumnRole;
+use crate::rows::{RowValidator, Undated};
 use crate::total::says_total;
 use crate::value::Value;
-use crate::{Format, Problem, ROW_BYTES_MAX, ReadError, Warning};
+use crate::{FileFormat, FileReadError, ROW_BYTES_MAX, RowProblem, Warning};
 
 /// How many further rows must end like the first, before a delimiter there is taken for a habit.
 /// A pipe waits only for one.
@@ -29,11 +29,11 @@ const MAY_BE_GROUPED: &str = "the rows have more fields than the header, and thr
 pub(crate) fn read(
     text: &mut Buffer<'_>,
     mut format: RowFormat,
-    rows: &mut Rows<'_>,
-) -> Result<(), ReadError> {
+    rows: &mut RowValidator<'_>,
+) -> Result<(), FileReadError> {
     rows.detected.delimiter = Some(format.dialect.delimiter.into());
-    rows.begin(Format::Csv)?;
-    let mut record = Record::default();
+    rows.begin(FileFormat::Csv)?;
+    let mut record = TableRecord::default();
     while text.has_more()? {
         let mark = BYTE_ORDER_MARK.as_bytes();
         if rows.options.no_header && text.head()?.starts_with(mark) {
@@ -57,10 +57,10 @@ pub(crate) fn read(
         if !fits && format.takes_other_header(text, rows)? {
             continue;
         }
-        if let Ok(extent @ Extent { lines: 2.., .. }) = parsed
+        if let Ok(extent @ RecordExtent { lines: 2.., .. }) = parsed
             && format.has_stray_quote(&record, &text.buffered()[..extent.bytes], rows)?
         {
-            parsed = Err((Problem::Unclosed, 0));
+            parsed = Err((RowProblem::Unclosed, 0));
         }
         match parsed {
             Ok(extent) => {
@@ -76,9 +76,9 @@ pub(crate) fn read(
 
 fn reject(
     text: &mut Buffer<'_>,
-    (problem, at): Fault,
-    rows: &mut Rows<'_>,
-) -> Result<(), ReadError> {
+    (problem, at): CsvFault,
+    rows: &mut RowValidator<'_>,
+) -> Result<(), FileReadError> {
     rows.lines += line_ends(&text.buffered()[..at]) + 1;
     rows.invalid(rows.lines, &problem)?;
     text.consume(at);
@@ -87,7 +87,7 @@ fn reject(
 
 impl RowFormat {
     /// Whether a record has the fields of a row.
-    fn fits(&self, record: &Record) -> bool {
+    fn fits(&self, record: &TableRecord) -> bool {
         let Header {
             width, row_width, ..
         } = self.header;
@@ -106,12 +106,12 @@ impl RowFormat {
     fn row_width(
         &self,
         text: &mut Buffer<'_>,
-        first: &Record,
-        extent: Extent,
-        rows: &Rows<'_>,
-    ) -> Result<usize, ReadError> {
+        first: &TableRecord,
+        extent: RecordExtent,
+        rows: &RowValidator<'_>,
+    ) -> Result<usize, FileReadError> {
         let mut offset = extent.bytes;
-        let mut record = Record::default();
+        let mut record = TableRecord::default();
         let mut may_be_grouped = self.may_be_grouped(first, rows);
         for _ in 0..if rows.is_pipe() { 1 } else { AGREEING_ROWS } {
             if offset > ROW_BYTES_MAX || text.peek(offset)?.is_none() {
@@ -134,19 +134,19 @@ impl RowFormat {
             offset += extent.bytes;
         }
         if may_be_grouped {
-            return Err(ReadError::Line(first.line, MAY_BE_GROUPED.to_owned()));
+            return Err(FileReadError::Line(first.line, MAY_BE_GROUPED.to_owned()));
         }
         Ok(first.len())
     }
 
     /// Whether a padded record has an amount and then three digits, as an unquoted `1,250` gives.
-    fn may_be_grouped(&self, record: &Record, rows: &Rows<'_>) -> bool {
+    fn may_be_grouped(&self, record: &TableRecord, rows: &RowValidator<'_>) -> bool {
         let has_digits = |at: usize, least: usize| {
             (least..=3).contains(&record.cell(at).len())
                 && record.cell(at).iter().all(u8::is_ascii_digit)
         };
         let readings = rows.options.readings.as_ref();
-        let mut amounts = self.header.places.cells_of(Role::Amount);
+        let mut amounts = self.header.places.cells_of(ColumnRole::Amount);
         self.dialect.delimiter == b','
             && record.len() > self.header.width
             && readings.is_some_and(|readings| readings.decimal.is_none())
@@ -154,7 +154,12 @@ impl RowFormat {
     }
 
     /// Processes a record whose source text is `raw`.
-    fn take(&mut self, record: &Record, raw: &[u8], rows: &mut Rows<'_>) -> Result<(), ReadError> {
+    fn take(
+        &mut self,
+        record: &TableRecord,
+        raw: &[u8],
+        rows: &mut RowValidator<'_>,
+    ) -> Result<(), FileReadError> {
         if self.header.absorbs(record, rows)? {
             return Ok(());
         }
@@ -163,8 +168,9 @@ impl RowFormat {
             .strip_prefix(BYTE_ORDER_MARK.as_bytes())
             .unwrap_or(&record.text);
         let is_sep = text.get(3) == Some(&b'=') && announced(raw).is_some();
-        let is_title =
-            |title: &Record| title.text == text && title.cells().skip(1).eq(record.cells().skip(1));
+        let is_title = |title: &TableRecord| {
+            title.text == text && title.cells().skip(1).eq(record.cells().skip(1))
+        };
         if text.is_empty() || is_sep || self.titles.iter().any(is_title) {
             return Ok(());
         }
@@ -183,13 +189,13 @@ impl RowFormat {
         }
         let width = *self.header.row_width.get_or_insert(self.header.width);
         if !self.fits(record) {
-            let id = self.header.places.cells_of(Role::Id).next();
+            let id = self.header.places.cells_of(ColumnRole::Id).next();
             let id = id.map_or(&[][..], |at| record.cell(at));
             let row = Undated::new(
                 record.line,
                 id,
                 record.filled(),
-                Problem::Width(record.len(), width),
+                RowProblem::Width(record.len(), width),
             );
             // A file that is cut off lacks its last line end.
             let is_whole = raw.ends_with(b"\n") || row.says_total || rows.follows_undated(row.line);
@@ -208,8 +214,8 @@ impl RowFormat {
     fn take_directive(
         &mut self,
         text: &mut Buffer<'_>,
-        rows: &mut Rows<'_>,
-    ) -> Result<(), ReadError> {
+        rows: &mut RowValidator<'_>,
+    ) -> Result<(), FileReadError> {
         let end = line_end(text, 0)?;
         rows.lines += 1;
         if let Some((names, _)) = directives::fields(&text.buffered()[..end], rows.lines) {
@@ -222,11 +228,11 @@ impl RowFormat {
     fn takes_other_header(
         &mut self,
         text: &mut Buffer<'_>,
-        rows: &mut Rows<'_>,
-    ) -> Result<bool, ReadError> {
-        let mut record = Record {
+        rows: &mut RowValidator<'_>,
+    ) -> Result<bool, FileReadError> {
+        let mut record = TableRecord {
             line: rows.lines + 1,
-            ..Record::default()
+            ..TableRecord::default()
         };
         for delimiter in allowed(rows.options) {
             let dialect = Dialect {
@@ -254,10 +260,10 @@ impl RowFormat {
     /// lines has a time in the right place.
     fn has_stray_quote(
         &self,
-        record: &Record,
+        record: &TableRecord,
         raw: &[u8],
-        rows: &mut Rows<'_>,
-    ) -> Result<bool, ReadError> {
+        rows: &mut RowValidator<'_>,
+    ) -> Result<bool, FileReadError> {
         let is_end = |byte: &u8| matches!(byte, b'\n' | b'\r');
         let fields = |line: &[u8]| line.split(|byte| *byte == self.dialect.delimiter).count();
         let lines = raw.split(is_end).filter(|line| !line.is_empty());
@@ -276,7 +282,7 @@ impl RowFormat {
                 .cells
                 .iter()
                 .any(|&at| is_broken(&record.cell(at)));
-        let time_at = self.header.places.cells_of(Role::Time).next();
+        let time_at = self.header.places.cells_of(ColumnRole::Time).next();
         let has_time = |line: &[u8]| {
             let mut cells = line.split(|byte| *byte == self.dialect.delimiter);
             let time = time_at.and_then(|at| cells.nth(at));

@@ -8,15 +8,15 @@ use std::io::{self, BufRead};
 use headcount_model::BYTE_ORDER_MARK;
 use memchr::{memchr_iter, memchr2};
 
-use super::Record;
+use super::TableRecord;
 use super::csv::{self, Dialect};
 use super::directives;
 use super::header::{self, Header, SEARCHED_MAX};
 use crate::buffer::Buffer;
 use crate::names::is_named;
 use crate::names::parts;
-use crate::rows::Rows;
-use crate::{Format, Options, ROW_BYTES_MAX, ReadError, json, parse_delimiter};
+use crate::rows::RowValidator;
+use crate::{FileFormat, FileReadError, ImportOptions, ROW_BYTES_MAX, json, parse_delimiter};
 
 /// The delimiters that are detected. The first that fits a header wins.
 const DELIMITERS: [u8; 4] = *b",;\t|";
@@ -26,7 +26,7 @@ pub(crate) struct RowFormat {
     pub(super) dialect: Dialect,
     pub(super) header: Header,
     /// The records above the header, which a concatenated file may repeat.
-    pub(super) titles: Vec<Record>,
+    pub(super) titles: Vec<TableRecord>,
     /// Whether lines that begin with `#` are directives instead of rows.
     pub(super) has_directives: bool,
     /// Whether the whole header line equals the id column's name, such as `a,b`. A column with the
@@ -47,8 +47,8 @@ impl RowFormat {
 }
 
 /// The delimiters that the options allow.
-pub(super) fn allowed(options: &Options) -> Vec<u8> {
-    let tab = (options.format == Some(Format::Tsv)).then_some(b'\t');
+pub(super) fn allowed(options: &ImportOptions) -> Vec<u8> {
+    let tab = (options.format == Some(FileFormat::Tsv)).then_some(b'\t');
     options
         .delimiter
         .or(tab)
@@ -68,8 +68,8 @@ pub(super) fn announced(line: &[u8]) -> Option<u8> {
 /// Consumes the text up to its first row. `None` if it is JSON or empty; then no row is consumed.
 pub(crate) fn row_format(
     text: &mut Buffer<'_>,
-    rows: &mut Rows<'_>,
-) -> Result<Option<RowFormat>, ReadError> {
+    rows: &mut RowValidator<'_>,
+) -> Result<Option<RowFormat>, FileReadError> {
     let options = rows.options;
     let may_be_json = options.format.is_none();
     let mut candidates: Vec<_> = allowed(options)
@@ -129,9 +129,9 @@ pub(crate) fn row_format(
 }
 
 /// The error if no header is found. `candidates` has the records as split by each delimiter.
-fn not_found(candidates: &[(u8, Vec<Record>)], rows: &mut Rows<'_>) -> ReadError {
+fn not_found(candidates: &[(u8, Vec<TableRecord>)], rows: &mut RowValidator<'_>) -> FileReadError {
     // The true delimiter splits most lines; another one may split a single line more often.
-    let split = |records: &[Record]| records.iter().filter(|record| record.len() > 1).count();
+    let split = |records: &[TableRecord]| records.iter().filter(|record| record.len() > 1).count();
     let likeliest = candidates
         .iter()
         .rev()
@@ -144,10 +144,10 @@ fn not_found(candidates: &[(u8, Vec<Record>)], rows: &mut Rows<'_>) -> ReadError
 fn try_fields(
     text: &mut Buffer<'_>,
     end: usize,
-    names: &Record,
+    names: &TableRecord,
     separator: u8,
-    rows: &mut Rows<'_>,
-) -> Result<Option<RowFormat>, ReadError> {
+    rows: &mut RowValidator<'_>,
+) -> Result<Option<RowFormat>, FileReadError> {
     if !header::has_columns(names, rows) {
         return Ok(None);
     }
@@ -165,7 +165,7 @@ fn try_fields(
         has_lf: true,
     };
     // The directive may be a comment above an ordinary header.
-    let mut record = Record::default();
+    let mut record = TableRecord::default();
     for delimiter in allowed(rows.options) {
         let is_read = csv::peek(text, row.start, dialect(delimiter), &mut record)?.is_ok();
         if is_read && header::has_columns(&record, rows) {
@@ -202,9 +202,9 @@ fn try_header(
     text: &mut Buffer<'_>,
     offset: usize,
     line: u64,
-    candidates: &mut [(u8, Vec<Record>)],
-    rows: &mut Rows<'_>,
-) -> Result<Option<RowFormat>, ReadError> {
+    candidates: &mut [(u8, Vec<TableRecord>)],
+    rows: &mut RowValidator<'_>,
+) -> Result<Option<RowFormat>, FileReadError> {
     let is_detected = candidates.len() > 1;
     if rows.names_nothing() {
         let end = line_end(text, offset)?;
@@ -214,9 +214,9 @@ fn try_header(
         });
     }
     for (delimiter, above) in candidates {
-        let mut record = Record {
+        let mut record = TableRecord {
             line,
-            ..Record::default()
+            ..TableRecord::default()
         };
         let mut dialect = Dialect {
             delimiter: *delimiter,
@@ -251,8 +251,8 @@ fn try_header(
 fn without_header(
     text: &mut Buffer<'_>,
     delimiters: &[u8],
-    rows: &mut Rows<'_>,
-) -> Result<RowFormat, ReadError> {
+    rows: &mut RowValidator<'_>,
+) -> Result<RowFormat, FileReadError> {
     let line = rows.lines + 1;
     let end = line_end(text, 0)?;
     let has_lf = text.buffered()[..end].ends_with(b"\n");
@@ -261,7 +261,7 @@ fn without_header(
     if rows.options.format.is_none() && text.buffered().starts_with(b"[") {
         let why = "this looks like a JSON array of values; take them out with jq -r '.[]', or use \
                    --format csv if it is none (before 1.7, jq rounds long numbers)";
-        return Err(ReadError::Line(line, why.to_owned()));
+        return Err(FileReadError::Line(line, why.to_owned()));
     }
     for &delimiter in delimiters {
         let dialect = Dialect {
@@ -270,9 +270,9 @@ fn without_header(
             width: 0,
             has_lf,
         };
-        let mut record = Record {
+        let mut record = TableRecord {
             line,
-            ..Record::default()
+            ..TableRecord::default()
         };
         match csv::peek(text, 0, dialect, &mut record)? {
             Ok(_) => readings.push((dialect, record)),
@@ -294,11 +294,11 @@ fn without_header(
             "each of {fitting:?} may be the delimiter or part of a value; set --delimiter (for \
              whole lines, to a character that they do not have)"
         );
-        return Err(ReadError::Line(line, why));
+        return Err(FileReadError::Line(line, why));
     }
     let widest = readings.iter().rev().max_by_key(|(_, record)| record.len());
     // A delimiter with which the line fails to parse may still be the right one.
     let widest = widest.filter(|(_, record)| record.len() > 1 || fault.is_empty());
-    let (dialect, first) = widest.ok_or(ReadError::Line(line, fault))?;
+    let (dialect, first) = widest.ok_or(FileReadError::Line(line, fault))?;
     Ok(RowFormat::new(*dialect, Header::numbered(first, rows)?))
 }

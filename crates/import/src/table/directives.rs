@@ -3,18 +3,18 @@
 //!
 //! Invariant: only text that has such a header has directives. Elsewhere `#1` is a value.
 
-use super::Record;
+use super::TableRecord;
 
 /// The names in a line such as `#Fields: date time cs-username`, and the byte between them.
-pub(super) fn fields(line: &[u8], number: u64) -> Option<(Record, u8)> {
+pub(super) fn fields(line: &[u8], number: u64) -> Option<(TableRecord, u8)> {
     let (start, rest) = line.split_at_checked("#Fields:".len())?;
     let is_start = start.eq_ignore_ascii_case(b"#Fields:") || start == b"#fields\t";
     let names = is_start.then(|| rest.trim_ascii())?;
     let separator = b"\t,".iter().find(|separator| names.contains(separator));
     let separator = separator.copied().unwrap_or(b' ');
-    let mut record = Record {
+    let mut record = TableRecord {
         line: number,
-        ..Record::default()
+        ..TableRecord::default()
     };
     let names = names.split(|byte| *byte == separator);
     for name in names.filter(|name| separator != b' ' || !name.is_empty()) {

@@ -7,18 +7,18 @@ use std::collections::HashSet;
 
 use headcount_model::BYTE_ORDER_MARK;
 
-use super::{Record, exported, is_like_time, without_marks};
+use super::{TableRecord, exported, is_like_time, without_marks};
 use crate::columns::{ColumnMap, is_among};
 use crate::hint::find_columns;
 use crate::names::parts;
-use crate::names::{Found, is_named};
-use crate::options::Role;
+use crate::names::{NamePosition, is_named};
+use crate::options::ColumnRole;
 use crate::quote::{listed, shown};
 use crate::row_id::Cells;
-use crate::rows::{NO_EXPORT, Rows};
+use crate::rows::{NO_EXPORT, RowValidator};
 use crate::total::{is_like_id, says_total};
 use crate::value::Value;
-use crate::{ReadError, Warning};
+use crate::{FileReadError, Warning};
 
 /// Maximum number of non-blank records that are searched for the header.
 pub(crate) const SEARCHED_MAX: usize = 100;
@@ -35,19 +35,19 @@ pub(crate) struct Header {
     currency: Option<usize>,
     /// The names that identify a repeated header. Empty if the table has no header.
     wanted: Vec<String>,
-    record: Record,
+    record: TableRecord,
 }
 
 /// Whether a record has every wanted name.
 #[inline]
-fn names_all(record: &Record, wanted: &[String]) -> bool {
+fn names_all(record: &TableRecord, wanted: &[String]) -> bool {
     wanted
         .iter()
         .all(|name| record.cells().any(|cell| is_named(cell, name)))
 }
 
 /// Whether a record names every wanted column that the path of the file does not have.
-pub(crate) fn has_columns(record: &Record, rows: &Rows<'_>) -> bool {
+pub(crate) fn has_columns(record: &TableRecord, rows: &RowValidator<'_>) -> bool {
     if rows.names_nothing() {
         let filled = record.filled().count();
         return filled > 1 && filled * 2 > record.len();
@@ -57,11 +57,11 @@ pub(crate) fn has_columns(record: &Record, rows: &Rows<'_>) -> bool {
 
 /// The error for a table in which none of these records has every wanted name.
 pub(crate) fn not_found<'r>(
-    records: impl Iterator<Item = &'r Record>,
-    rows: &Rows<'_>,
-) -> ReadError {
+    records: impl Iterator<Item = &'r TableRecord>,
+    rows: &RowValidator<'_>,
+) -> FileReadError {
     if rows.options.as_posted() {
-        return ReadError::File(NO_EXPORT.to_owned());
+        return FileReadError::File(NO_EXPORT.to_owned());
     }
     let likeliest = records.max_by_key(|record| {
         let wanted = rows
@@ -77,16 +77,20 @@ pub(crate) fn not_found<'r>(
         )
     });
     let why = likeliest.and_then(|record| Header::named(record, rows).err());
-    why.unwrap_or_else(|| ReadError::Line(1, "there is no header".to_owned()))
+    why.unwrap_or_else(|| FileReadError::Line(1, "there is no header".to_owned()))
 }
 
 impl Header {
-    pub(super) fn named(record: &Record, rows: &Rows<'_>) -> Result<Self, ReadError> {
+    pub(super) fn named(
+        record: &TableRecord,
+        rows: &RowValidator<'_>,
+    ) -> Result<Self, FileReadError> {
         let mut names = record.names();
         if let Some(first) = names.first_mut() {
             *first = first.trim_start_matches(BYTE_ORDER_MARK).to_owned();
         }
-        let places = find_columns(&names, rows).map_err(|why| ReadError::Line(record.line, why))?;
+        let places =
+            find_columns(&names, rows).map_err(|why| FileReadError::Line(record.line, why))?;
         let currency = rows.currency_column(&names);
         names.retain(|name| !name.is_empty());
         Ok(Self {
@@ -105,16 +109,16 @@ impl Header {
 
     /// The header of a table: the first record with every wanted name, below the records `above`.
     pub(crate) fn first(
-        record: &Record,
-        above: &[Record],
-        rows: &mut Rows<'_>,
-    ) -> Result<Self, ReadError> {
+        record: &TableRecord,
+        above: &[TableRecord],
+        rows: &mut RowValidator<'_>,
+    ) -> Result<Self, FileReadError> {
         let names = record.names();
         rows.note_names(record.line, &names)?;
         let header = Self::named(record, rows)?;
         let cells = &header.places.cells;
         let first = cells.first().copied().unwrap_or_default();
-        let is_row = |earlier: &&Record| {
+        let is_row = |earlier: &&TableRecord| {
             earlier.len() == header.width && cells.iter().all(|&at| !earlier.cell(at).is_empty())
         };
         let upwards = above.iter().rev().zip((1..record.line).rev());
@@ -129,7 +133,7 @@ impl Header {
             && (has_numbers(record) || record.cell(first) != header.wanted[0].as_bytes());
         let titles_max = if may_be_value { 0 } else { ROW_LIKE_TITLES_MAX };
         let is_reading =
-            |earlier: &Record| is_row(&earlier) && header.has_time_and_amounts(earlier);
+            |earlier: &TableRecord| is_row(&earlier) && header.has_time_and_amounts(earlier);
         if !rows.names_nothing() && (attached > titles_max || above.iter().any(is_reading)) {
             let why = format!(
                 "this could be the header, but rows come before it. If it is, use --skip-lines {}, \
@@ -137,7 +141,7 @@ impl Header {
                 record.line - 1,
                 not_found(above.iter(), rows)
             );
-            return Err(ReadError::Line(record.line, why));
+            return Err(FileReadError::Line(record.line, why));
         }
         if let Some(title) = above.iter().find(is_row).filter(|_| !rows.names_nothing()) {
             rows.warn(title.line, Warning::Title, title.cell(first))?;
@@ -156,20 +160,23 @@ impl Header {
 
     /// Whether a record has a time and amounts in their columns, as a sorted file has above its
     /// header, and no title has.
-    fn has_time_and_amounts(&self, record: &Record) -> bool {
+    fn has_time_and_amounts(&self, record: &TableRecord) -> bool {
         let cells = |role| self.places.cells_of(role).map(|at| record.cell(at));
-        cells(Role::Amount).next().is_some()
-            && cells(Role::Amount).all(|cell| cell.last().is_some_and(u8::is_ascii_digit))
-            && cells(Role::Time).any(is_like_time)
+        cells(ColumnRole::Amount).next().is_some()
+            && cells(ColumnRole::Amount).all(|cell| cell.last().is_some_and(u8::is_ascii_digit))
+            && cells(ColumnRole::Time).any(is_like_time)
     }
 
     /// The columns of a table without a header, whose first row is `first`.
-    pub(crate) fn numbered(first: &Record, rows: &mut Rows<'_>) -> Result<Self, ReadError> {
+    pub(crate) fn numbered(
+        first: &TableRecord,
+        rows: &mut RowValidator<'_>,
+    ) -> Result<Self, FileReadError> {
         let width = first.len();
         let place = |wanted: &str| match wanted.parse::<usize>() {
-            Ok(number) if (1..=width).contains(&number) => Found::At(number - 1),
-            _ if width == 1 && wanted == "id" => Found::At(0),
-            _ => Found::Nowhere,
+            Ok(number) if (1..=width).contains(&number) => NamePosition::At(number - 1),
+            _ if width == 1 && wanted == "id" => NamePosition::At(0),
+            _ => NamePosition::Nowhere,
         };
         let Ok(places) = ColumnMap::by(place, rows) else {
             let flags = match rows.options.time {
@@ -184,7 +191,7 @@ impl Header {
                  the second); the first row has {}",
                 listed(&first.names())
             );
-            return Err(ReadError::Line(first.line, why));
+            return Err(FileReadError::Line(first.line, why));
         };
         let id = places.cells.first().map_or(&[][..], |&at| first.cell(at));
         if is_named(id, "id") || id.ends_with(b"_id") {
@@ -197,7 +204,7 @@ impl Header {
             row_width: Some(width),
             currency: None,
             wanted: Vec::new(),
-            record: Record::default(),
+            record: TableRecord::default(),
         })
     }
 
@@ -206,10 +213,10 @@ impl Header {
     #[inline]
     pub(crate) fn row<'v>(
         &self,
-        record: &Record,
-        cell: impl Fn(usize, Role) -> Value<'v>,
-        rows: &mut Rows<'_>,
-    ) -> Result<(), ReadError> {
+        record: &TableRecord,
+        cell: impl Fn(usize, ColumnRole) -> Value<'v>,
+        rows: &mut RowValidator<'_>,
+    ) -> Result<(), FileReadError> {
         let line = record.line;
         let options = rows.options;
         let places = &self.places;
@@ -220,7 +227,7 @@ impl Header {
         if options.has_id_from_row() {
             let mut cells = Cells::default();
             (0..record.len())
-                .for_each(|at| cells.add(name(at).as_bytes(), &cell(at, Role::Dimension)));
+                .for_each(|at| cells.add(name(at).as_bytes(), &cell(at, ColumnRole::Dimension)));
             rows.hash_row(cells);
         } else if options.as_posted()
             && let Err(problem) = exported::note_row(&cell, rows)
@@ -231,12 +238,12 @@ impl Header {
             rows.context.says_total = record.cells().any(says_total);
         }
         if let Some(at) = self.currency {
-            rows.note_currency(&cell(at, Role::Dimension));
+            rows.note_currency(&cell(at, ColumnRole::Dimension));
         }
         if rows.searches_left > 0 {
             let others = (0..self.width).filter(|at| !self.places.cells.contains(at));
             let others =
-                Vec::from_iter(others.map(|at| (name(at).into_owned(), cell(at, Role::Id))));
+                Vec::from_iter(others.map(|at| (name(at).into_owned(), cell(at, ColumnRole::Id))));
             rows.search_times(line, others.into_iter())?;
         }
         if rows.reads_shown() {
@@ -263,9 +270,9 @@ impl Header {
     #[inline]
     pub(crate) fn absorbs(
         &mut self,
-        record: &Record,
-        rows: &mut Rows<'_>,
-    ) -> Result<bool, ReadError> {
+        record: &TableRecord,
+        rows: &mut RowValidator<'_>,
+    ) -> Result<bool, FileReadError> {
         if record.is_blank() || self.wanted.is_empty() {
             return Ok(record.is_blank());
         }
@@ -292,7 +299,7 @@ impl Header {
                      as separate arguments, or use --skip-lines and --no-header if it is a row",
                     shown(text)
                 );
-                return Err(ReadError::Line(record.line, why));
+                return Err(FileReadError::Line(record.line, why));
             }
         }
         let is_header = matches!(kind, Kind::SameHeader | Kind::OtherHeader);
@@ -305,34 +312,34 @@ impl Header {
     }
 
     /// Whether a row has a time, or needs none. `cell` is as for [`Self::row`].
-    pub(crate) fn is_dated<'v>(&self, cell: impl Fn(usize, Role) -> Value<'v>) -> bool {
-        (self.places.cells_of(Role::Time)).all(|at| cell(at, Role::Time).has_digit())
+    pub(crate) fn is_dated<'v>(&self, cell: impl Fn(usize, ColumnRole) -> Value<'v>) -> bool {
+        (self.places.cells_of(ColumnRole::Time)).all(|at| cell(at, ColumnRole::Time).has_digit())
     }
 
     /// Whether a record with too few fields is a name and at most a value, as in `Row_Count,2`,
     /// and no part of a row.
-    pub(super) fn is_footer(&self, record: &Record) -> bool {
+    pub(super) fn is_footer(&self, record: &TableRecord) -> bool {
         let cells = |role| self.places.cells_of(role).map(|at| record.cell(at));
-        let is_usage = cells(Role::Id).any(is_like_id)
-            || cells(Role::Time).any(is_like_time)
-            || cells(Role::Amount).flatten().any(u8::is_ascii_digit);
+        let is_usage = cells(ColumnRole::Id).any(is_like_id)
+            || cells(ColumnRole::Time).any(is_like_time)
+            || cells(ColumnRole::Amount).flatten().any(u8::is_ascii_digit);
         let is_total = record.filled().next().is_some_and(says_total);
         record.filled().count() <= 2 && (is_total || !is_usage)
     }
 
-    pub(super) fn is_repeated(&self, record: &Record) -> bool {
+    pub(super) fn is_repeated(&self, record: &TableRecord) -> bool {
         names_all(record, &self.wanted)
     }
 
     /// Whether a record differs from the header only by delimiters at the end of one of them.
-    pub(super) fn is_padded(&self, record: &Record) -> bool {
+    pub(super) fn is_padded(&self, record: &TableRecord) -> bool {
         let mut rest = record.len().min(self.width)..record.len().max(self.width);
         !rest.is_empty()
             && rest.all(|at| record.cell(at).is_empty() && self.record.cell(at).is_empty())
     }
 
     /// Whether a record is the rule under the header, or a footer such as `(2 rows)`.
-    fn is_decoration(&self, record: &Record) -> bool {
+    fn is_decoration(&self, record: &TableRecord) -> bool {
         if record.line == self.record.line + 1 {
             // One dash is a value, except in Markdown, whose lines begin with the delimiter.
             let least = 1 + usize::from(!record.cell(0).is_empty());
@@ -353,13 +360,13 @@ impl Header {
             && ends.iter().any(|end| text.ends_with(end.as_bytes()))
     }
 
-    fn has_name_as_value(&self, record: &Record) -> bool {
+    fn has_name_as_value(&self, record: &TableRecord) -> bool {
         let mut values = self.places.cells.iter().map(|&at| record.cell(at));
         values.any(|value| self.wanted.iter().any(|name| name.as_bytes() == value))
     }
 
     /// Classifies a record that contains all wanted names, which may be a header or data.
-    fn judge(&self, record: &Record, is_after_rows: bool) -> Kind {
+    fn judge(&self, record: &TableRecord, is_after_rows: bool) -> Kind {
         let plain = |cell| {
             String::from_utf8_lossy(cell)
                 .trim_start_matches(BYTE_ORDER_MARK)
@@ -402,6 +409,6 @@ enum Kind {
 }
 
 /// Whether a cell begins with a digit, as values often do and names seldom.
-fn has_numbers(record: &Record) -> bool {
+fn has_numbers(record: &TableRecord) -> bool {
     record.filled().any(|cell| cell[0].is_ascii_digit())
 }

@@ -21,7 +21,7 @@ fn without_marks(mut cell: &[u8]) -> &[u8] {
 
 /// One row of a table. Its memory is reused for the next one.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Record {
+pub(crate) struct TableRecord {
     /// The cells, one after the other.
     pub text: Vec<u8>,
     /// End of each cell in `text`.
@@ -34,7 +34,7 @@ pub(crate) struct Record {
     is_marked: bool,
 }
 
-impl Record {
+impl TableRecord {
     pub(crate) fn len(&self) -> usize {
         self.ends.len()
     }

@@ -5,7 +5,7 @@
 use std::mem::{Discriminant, discriminant};
 
 use super::*;
-use crate::survey::{Backlog, Context, Posted};
+use crate::survey::{Context, HeldRows, Posted};
 use crate::time::without_format;
 use crate::value::Value;
 
@@ -59,7 +59,7 @@ fn every_kind_of_value_and_context_comes_back_from_the_disk() {
         },
     };
     // 5 MB, which is more than the memory holds.
-    let mut backlog = Backlog::new();
+    let mut backlog = HeldRows::new();
     for line in 0..1_000 {
         backlog.begin_row(line, &context(line)).unwrap();
         values.iter().for_each(|value| backlog.add(value).unwrap());

@@ -41,15 +41,15 @@ struct Stopped;
 
 impl Read for Stopped {
     fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
-        Err(io::Error::other(ReadError::Stopped))
+        Err(io::Error::other(FileReadError::Stopped))
     }
 }
 
 /// Options from words such as `id=user null=`. In the time format `as`, `_` is a space. The
 /// word `unused` asks for the warnings about unused times and zones, `detected` for that line, and
 /// `waits` for the line at which a pipe begins to wait.
-fn options(words: &str) -> Options {
-    let mut options = Options::default();
+fn options(words: &str) -> ImportOptions {
+    let mut options = ImportOptions::default();
     for word in words.split_whitespace() {
         let (key, value) = word.split_once('=').unwrap_or((word, ""));
         match key {
@@ -69,7 +69,7 @@ fn options(words: &str) -> Options {
             "delimiter" => options.delimiter = Some(parse_delimiter(value).unwrap()),
             "encoding" => options.encoding = Some(parse_encoding(value).unwrap()),
             "format" => {
-                options.format = Format::ALL
+                options.format = FileFormat::ALL
                     .into_iter()
                     .find(|format| format.name() == value)
             }
@@ -121,38 +121,45 @@ fn events_of_file(content: impl AsRef<[u8]>, words: &str) -> Vec<String> {
     events_of(input, None, words)
 }
 
-fn events_of(input: Input<'_>, part: Option<&Part>, words: &str) -> Vec<String> {
+fn events_of(input: Input<'_>, part: Option<&FolderFile>, words: &str) -> Vec<String> {
     let mut told = Vec::new();
     let ended = read(input, part, &[], &options(words), &mut |event| {
         told.extend(match event {
-            Event::Warning {
+            ReaderEvent::Warning {
                 kind: Warning::UnusedTimes | Warning::UnusedZone,
                 ..
             } if !words.contains("unused") => None,
-            Event::Item {
+            ReaderEvent::Item {
                 id, tenant, time, ..
             } => Some(match time {
                 Some(time) => format!("{id}@{tenant} {}", jiff::Timestamp::constant(time, 0)),
                 None => format!("{id}@{tenant}"),
             }),
-            Event::Reading { reading, .. } => Some(readings::told(&reading)),
-            Event::Null => Some("null".to_owned()),
-            Event::LeftOut { meter, value } => Some(format!("without {meter} {value}")),
-            Event::Invalid { line, problem, .. } => Some(format!("{line}: {problem}")),
-            Event::Warning { line, kind, .. } => Some(format!("{line}? {kind:?}")),
-            Event::DimensionWarning {
+            ReaderEvent::Reading { reading, .. } => Some(readings::told(&reading)),
+            ReaderEvent::Null => Some("null".to_owned()),
+            ReaderEvent::LeftOut { meter, value } => Some(format!("without {meter} {value}")),
+            ReaderEvent::Invalid { line, problem, .. } => Some(format!("{line}: {problem}")),
+            ReaderEvent::Warning { line, kind, .. } => Some(format!("{line}? {kind:?}")),
+            ReaderEvent::DimensionWarning {
                 line, column, kind, ..
             } => Some(format!("{line}? {kind:?} in {column}")),
-            Event::Decided { line, flag, .. } => Some(format!("{line}= {flag}")),
-            Event::Waiting { line, .. } if words.contains("waits") => Some(format!("{line} waits")),
-            Event::Unit { line, unit } if unit.meter.is_empty() => {
+            ReaderEvent::Decided { line, flag, .. } => Some(format!("{line}= {flag}")),
+            ReaderEvent::Waiting { line, .. } if words.contains("waits") => {
+                Some(format!("{line} waits"))
+            }
+            ReaderEvent::Unit { line, unit } if unit.meter.is_empty() => {
                 Some(format!("{line} in {}", unit.name))
             }
-            Event::NoField { name, .. } => Some(format!("no {name}")),
-            Event::Waiting { .. } | Event::Unit { .. } => None,
-            Event::Member(name) => Some(format!("> {name}")),
-            Event::Detected(detected) if words.contains("detected") => Some(detected.to_string()),
-            Event::Detected(_) | Event::Shown(_) | Event::Checking | Event::End { .. } => None,
+            ReaderEvent::NoField { name, .. } => Some(format!("no {name}")),
+            ReaderEvent::Waiting { .. } | ReaderEvent::Unit { .. } => None,
+            ReaderEvent::Member(name) => Some(format!("> {name}")),
+            ReaderEvent::Detected(detected) if words.contains("detected") => {
+                Some(detected.to_string())
+            }
+            ReaderEvent::Detected(_)
+            | ReaderEvent::Shown(_)
+            | ReaderEvent::Checking
+            | ReaderEvent::End { .. } => None,
         });
         Ok(())
     });

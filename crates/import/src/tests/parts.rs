@@ -26,7 +26,7 @@ fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
 /// The events of the folder `below` in `dir`, whose own path they leave out.
 fn events_below(dir: &tempfile::TempDir, below: &str, words: &str) -> Vec<String> {
     let root = format!("{}/", dir.path().display());
-    let of_part = |part: &Part| {
+    let of_part = |part: &FolderFile| {
         let file = File::open(&part.path).unwrap();
         let input = Input {
             name: part.path.to_str().unwrap(),

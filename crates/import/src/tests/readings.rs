@@ -25,7 +25,7 @@ pub(super) fn set(options: &mut ReadingOptions, key: &str, value: &str) {
 }
 
 /// Such as `a@t +250 5 _ [x]`: the time is in milliseconds after noon of 2025-05-01.
-pub(super) fn told(reading: &Reading<'_>) -> String {
+pub(super) fn told(reading: &ImportedReading<'_>) -> String {
     let mut text = format!("{}@{}", reading.id, reading.tenant);
     text.extend((reading.time_ms).map(|ms| format!(" {:+}", ms - 1_746_100_800_000)));
     for value in reading.values {

@@ -16,7 +16,7 @@ use lapin::{
 use tokio::time::Instant;
 
 use super::error::BrokerError;
-use super::failure_log::{FailureLog, Report};
+use super::failure_log::{FailureLog, FailureReport};
 use super::read_window::ReadWindow;
 use crate::options::{AmqpOptions, AmqpUrl};
 use headcount_telemetry as telemetry;
@@ -174,7 +174,7 @@ impl Dialer {
     /// log.
     pub(crate) fn note_failure(&mut self, error: &BrokerError) {
         self.set_error(error);
-        if self.failure_log.note(Instant::now()) != Report::Nothing {
+        if self.failure_log.note(Instant::now()) != FailureReport::Nothing {
             let purpose = &self.purpose;
             tracing::warn!(%error, purpose, "broker operation failed; retrying");
         }

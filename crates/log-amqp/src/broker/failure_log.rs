@@ -25,7 +25,7 @@ pub(crate) struct FailureLog {
 
 /// What to log about a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Report {
+pub(crate) enum FailureReport {
     /// Log nothing: the failure was logged before.
     Nothing,
     /// Log that the operation failed.
@@ -37,15 +37,15 @@ pub(crate) enum Report {
 impl FailureLog {
     /// Counts a failure at `now`. Failures 1, 2, 4, 8… are logged, and the first one after
     /// [`STUCK_AFTER`].
-    pub(crate) fn note(&mut self, now: Instant) -> Report {
+    pub(crate) fn note(&mut self, now: Instant) -> FailureReport {
         self.failures = self.failures.saturating_add(1);
         let since = *self.since.get_or_insert(now);
         let is_stuck = now.saturating_duration_since(since) >= STUCK_AFTER;
         let is_first = is_stuck && !std::mem::replace(&mut self.logged_stuck, is_stuck);
         match (is_first || self.failures.is_power_of_two(), is_stuck) {
-            (false, _) => Report::Nothing,
-            (true, false) => Report::Failure,
-            (true, true) => Report::Stuck,
+            (false, _) => FailureReport::Nothing,
+            (true, false) => FailureReport::Failure,
+            (true, true) => FailureReport::Stuck,
         }
     }
 
@@ -57,12 +57,12 @@ impl FailureLog {
         prefix: &str,
     ) {
         match self.note(Instant::now()) {
-            Report::Nothing => {}
-            Report::Stuck if may_lack_members(error) => {
+            FailureReport::Nothing => {}
+            FailureReport::Stuck if may_lack_members(error) => {
                 let advice = remake_advice([counter], prefix);
                 tracing::error!(%error, %counter, advice, "counter's queue cannot be consumed");
             }
-            Report::Failure | Report::Stuck => {
+            FailureReport::Failure | FailureReport::Stuck => {
                 tracing::warn!(%error, %counter, "broker operation failed; retrying");
             }
         }
@@ -105,13 +105,17 @@ mod tests {
         let mut failure_log = FailureLog::default();
         let start = Instant::now();
         let at = |s: u64| start + Duration::from_secs(s);
-        let said: Vec<Report> = (0..10).map(|s| failure_log.note(at(s))).collect();
-        let failures = said.iter().filter(|said| **said == Report::Failure);
+        let said: Vec<FailureReport> = (0..10).map(|s| failure_log.note(at(s))).collect();
+        let failures = said.iter().filter(|said| **said == FailureReport::Failure);
         assert_eq!(failures.count(), 4, "{said:?}");
-        assert_eq!(failure_log.note(at(21)), Report::Stuck, "the eleventh");
-        assert_eq!(failure_log.note(at(22)), Report::Nothing);
+        assert_eq!(
+            failure_log.note(at(21)),
+            FailureReport::Stuck,
+            "the eleventh"
+        );
+        assert_eq!(failure_log.note(at(22)), FailureReport::Nothing);
         failure_log.reset();
-        assert_eq!(failure_log.note(at(23)), Report::Failure);
+        assert_eq!(failure_log.note(at(23)), FailureReport::Failure);
     }
 
     #[test]

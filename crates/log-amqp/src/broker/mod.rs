@@ -18,7 +18,7 @@ mod wrong_protocol;
 
 pub(crate) use connection::{Dialer, Link, LinkEvent, timed, timed_on};
 pub(crate) use error::{BrokerError, Missing};
-pub(crate) use failure_log::{FailureLog, Report};
-pub(crate) use names::{Marker, Names};
+pub(crate) use failure_log::{FailureLog, FailureReport};
+pub(crate) use names::{BrokerNames, Marker};
 pub(crate) use read_window::ReadWindow;
 pub(crate) use topology::Broker;

@@ -50,11 +50,11 @@ pub(crate) enum Marker {
 
 /// Builds the names of queues and exchanges from the configured prefix.
 #[derive(Debug, Clone)]
-pub(crate) struct Names {
+pub(crate) struct BrokerNames {
     prefix: String,
 }
 
-impl Names {
+impl BrokerNames {
     pub(crate) fn new(options: &AmqpOptions) -> Self {
         Self::of_prefix(&options.prefix)
     }
@@ -123,7 +123,7 @@ impl Names {
 impl AmqpOptions {
     /// The names of the queues of a counter: its item queue, then its generation queue.
     pub fn queues(&self, counter: &CounterName) -> Vec<String> {
-        let names = Names::new(self);
+        let names = BrokerNames::new(self);
         vec![names.queue(counter), names.generation(counter)]
     }
 }
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn broker_names_match_the_design() {
-        let names = Names::new(&AmqpOptions::new(Vec::new()));
+        let names = BrokerNames::new(&AmqpOptions::new(Vec::new()));
         let c1 = CounterName::new("c1").expect("valid");
         assert_eq!(names.items(), "headcount.items.0");
         assert_eq!(names.queue(&c1), "headcount.items.0.c1");

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::connection::{Link, timed, timed_on};
 use super::error::{BrokerError, orphan_repair};
-use super::names::{Marker, Names, consumer_arguments, queue_arguments};
+use super::names::{BrokerNames, Marker, consumer_arguments, queue_arguments};
 use super::read_window::ReadWindow;
 use crate::options::AmqpOptions;
 use headcount_replication::CounterName;
@@ -31,7 +31,7 @@ const LOCK_MAX: Duration = Duration::from_secs(60);
 /// Runs broker operations over one connection. An AMQP error closes the channel, so each operation
 /// reopens the channel if necessary.
 pub(crate) struct Broker {
-    pub names: Names,
+    pub names: BrokerNames,
     pub options: Arc<AmqpOptions>,
     /// The index of the connected address in [`AmqpOptions::urls`].
     pub address: usize,
@@ -44,7 +44,7 @@ pub(crate) struct Broker {
 impl Broker {
     pub(crate) fn new(options: Arc<AmqpOptions>, link: &Link) -> Self {
         Self {
-            names: Names::new(&options),
+            names: BrokerNames::new(&options),
             options,
             address: link.address,
             window: Arc::clone(&link.window),

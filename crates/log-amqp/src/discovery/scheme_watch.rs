@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::presence::publish;
 use super::signing::{is_signed, scope, signature};
 use super::subscription::subscribe;
-use crate::broker::{Broker, BrokerError, Dialer, Marker, Names};
+use crate::broker::{Broker, BrokerError, BrokerNames, Dialer, Marker};
 use crate::identity::cluster_probe::{self, OnSilence};
 use crate::identity::layout;
 use crate::options::AmqpOptions;
@@ -109,11 +109,11 @@ pub fn kept_division(bytes: &[u8]) -> Option<Division> {
 /// is the whole cluster's prefix.
 fn for_divisions(broker: &Broker, prefix: &str) -> Broker {
     let options = AmqpOptions {
-        prefix: Names::of_prefix(prefix).marker(&Marker::Partitions),
+        prefix: BrokerNames::of_prefix(prefix).marker(&Marker::Partitions),
         ..AmqpOptions::clone(&broker.options)
     };
     let mut broker = broker.with_own_channel();
-    (broker.names, broker.options) = (Names::new(&options), Arc::new(options));
+    (broker.names, broker.options) = (BrokerNames::new(&options), Arc::new(options));
     broker
 }
 

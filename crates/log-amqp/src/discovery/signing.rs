@@ -6,7 +6,7 @@ use lapin::BasicProperties;
 use lapin::types::{AMQPValue, ByteArray, FieldTable};
 
 use crate::options::AmqpOptions;
-use headcount_auth::{ClusterSecret, Mac, Purpose};
+use headcount_auth::{ClusterSecret, Mac, MacPurpose};
 
 /// The message header that holds the MAC.
 const MAC_HEADER: &str = "headcount-mac";
@@ -26,7 +26,7 @@ pub(super) fn is_signed(
 ) -> bool {
     let message = [scope.as_bytes(), bytes];
     let given = given.and_then(Mac::from_bytes);
-    given.is_some_and(|given| secret.has_signed(Purpose::Announcement, &message, &given))
+    given.is_some_and(|given| secret.has_signed(MacPurpose::Announcement, &message, &given))
 }
 
 /// Returns the message properties for `bytes`, including the MAC if the cluster has a secret.
@@ -37,7 +37,7 @@ pub(super) fn signed(options: &AmqpOptions, bytes: &[u8]) -> BasicProperties {
     let scope = scope(options);
     let code = secret
         .key()
-        .mac(Purpose::Announcement, &[scope.as_bytes(), bytes]);
+        .mac(MacPurpose::Announcement, &[scope.as_bytes(), bytes]);
     let mut headers = FieldTable::default();
     let code = ByteArray::from(code.as_bytes().as_slice());
     headers.insert(MAC_HEADER.into(), AMQPValue::ByteArray(code));

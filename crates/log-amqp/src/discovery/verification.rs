@@ -194,7 +194,7 @@ mod tests {
     use crate::discovery::signing::scope;
     use crate::options::AmqpOptions;
     use crate::peers::{Announcement, Role};
-    use headcount_auth::Purpose;
+    use headcount_auth::MacPurpose;
 
     const OWN: u64 = 1;
 
@@ -237,7 +237,7 @@ mod tests {
         let bytes = written(message);
         let code = by
             .key()
-            .mac(Purpose::Announcement, &[scope.as_bytes(), &bytes]);
+            .mac(MacPurpose::Announcement, &[scope.as_bytes(), &bytes]);
         let verified = verifier.verify(&bytes, Some(code.as_bytes()), 100, Instant::now())?;
         assert!(verified.announcement.is_signed);
         Ok(!verified.announcement.is_unmet)

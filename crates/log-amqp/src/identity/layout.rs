@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 use lapin::types::{AMQPValue, FieldTable};
 
-use crate::broker::{Broker, BrokerError, Marker, Names};
+use crate::broker::{Broker, BrokerError, BrokerNames, Marker};
 use crate::options::Layout;
 use headcount_model::ItemHash;
 use headcount_replication::FirstPlacement;
@@ -68,7 +68,7 @@ impl Layout {
     /// The name of the exchange that stores the layout after the first `changes`.
     fn exchange(&self, changes: usize) -> String {
         match changes {
-            0 => Names::of_prefix(&self.prefix).items(),
+            0 => BrokerNames::of_prefix(&self.prefix).items(),
             _ => format!("{}.partitions.change-{changes}", self.prefix),
         }
     }
@@ -142,7 +142,7 @@ pub(super) async fn store(
     }
     // These markers stop nodes and commands that have no layout, whether they use the cluster's
     // prefix or the partition's.
-    let whole = Names::of_prefix(&layout.prefix).marker(&Marker::Partitions);
+    let whole = BrokerNames::of_prefix(&layout.prefix).marker(&Marker::Partitions);
     broker.declare_with(&whole, FieldTable::default()).await?;
     broker.mark(&Marker::Partitions).await?;
     Ok(None)
@@ -171,7 +171,7 @@ async fn check_new(broker: &mut Broker, layout: &Layout) -> Result<Option<String
         .filter(|replica| replica.since > stored);
     let mut not_begun: BTreeSet<usize> = new.clone().map(|replica| replica.since).collect();
     for replica in new {
-        let names = Names::of_prefix(&replica.prefix);
+        let names = BrokerNames::of_prefix(&replica.prefix);
         let name = &replica.name;
         let removed = names.marker(&Marker::Removed(name.clone()));
         if broker.has_exchange(&removed).await? {

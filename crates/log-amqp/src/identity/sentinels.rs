@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::peers::Expected;
+use crate::peers::ExpectedBatches;
 use headcount_log::wire;
 use headcount_replication::{Batch, BatchId};
 
@@ -16,7 +16,7 @@ pub(crate) fn decode(message: &[u8]) -> Option<BatchId> {
 }
 
 /// For each epoch, the first and the last sentinel whose predecessors the store lacks.
-pub(crate) fn open(sentinels: &[BatchId], expected: &Expected) -> Vec<[BatchId; 2]> {
+pub(crate) fn open(sentinels: &[BatchId], expected: &ExpectedBatches) -> Vec<[BatchId; 2]> {
     let mut open = BTreeMap::new();
     for id in sentinels
         .iter()
@@ -56,7 +56,10 @@ mod tests {
     #[test]
     fn a_sentinel_is_open_until_the_store_has_its_predecessors() {
         let sentinels = [id(1, 6), id(1, 30), id(2, 6), id(1, 7), id(1, 12), id(3, 9)];
-        let open = open(&sentinels, &Expected::new(|_, sequence| sequence <= 5));
+        let open = open(
+            &sentinels,
+            &ExpectedBatches::new(|_, sequence| sequence <= 5),
+        );
         assert_eq!(open, [[id(1, 7), id(1, 30)], [id(3, 9); 2]]);
     }
 }

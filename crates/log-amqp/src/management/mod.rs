@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use thiserror::Error;
 
-use crate::broker::Names;
+use crate::broker::BrokerNames;
 use crate::options::AmqpOptions;
 use headcount_client::{build_client, cause};
 use headcount_model::is_unambiguous;
@@ -165,10 +165,10 @@ impl QueueState {
 /// one such queue, so the other partitions need not look it up.
 pub fn spend_lock_to_watch(options: &AmqpOptions) -> Option<String> {
     let Some(layout) = &options.layout else {
-        return Some(Names::new(options).spend_lock());
+        return Some(BrokerNames::new(options).spend_lock());
     };
     let is_first = layout.replicas_now.first()?.prefix == options.prefix;
-    is_first.then(|| Names::of_prefix(&layout.prefix).spend_lock())
+    is_first.then(|| BrokerNames::of_prefix(&layout.prefix).spend_lock())
 }
 
 /// The result of one lookup.

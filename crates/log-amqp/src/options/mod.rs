@@ -16,7 +16,7 @@ pub use url::{AmqpUrl, AmqpUrlError};
 
 use std::time::Duration;
 
-use crate::peers::{AcrossPartitions, Expected, Witnesses};
+use crate::peers::{AcrossPartitions, ExpectedBatches, Witnesses};
 use headcount_auth::ClusterSecret;
 use headcount_replication::Origin;
 use headcount_runtime::supervisor::Supervisor;
@@ -78,7 +78,7 @@ pub struct AmqpOptions {
     /// carry the cluster.
     pub witnesses: Witnesses,
     /// The batches that a counter knows of, but does not hold.
-    pub expected: Expected,
+    pub expected: ExpectedBatches,
     /// The interval at which a node announces itself.
     pub presence_interval: Duration,
     /// The origin of a counter's store. Its service ids change as announcements from other counters
@@ -133,7 +133,7 @@ impl AmqpOptions {
             prefetch: 64,
             depth_interval: Duration::from_secs(1),
             witnesses: Witnesses::default(),
-            expected: Expected::default(),
+            expected: ExpectedBatches::default(),
             presence_interval: Duration::from_secs(1),
             origin: None,
             history_check: None,

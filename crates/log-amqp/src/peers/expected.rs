@@ -20,25 +20,25 @@ type Holds = dyn Fn(Epoch, Sequence) -> bool + Send + Sync;
 
 /// Shared by clones.
 #[derive(Clone)]
-pub struct Expected {
+pub struct ExpectedBatches {
     holds: Arc<Holds>,
     lasts: Arc<Mutex<BTreeMap<Epoch, Sequence>>>,
 }
 
-impl Default for Expected {
+impl Default for ExpectedBatches {
     /// For a node without a store, which expects nothing.
     fn default() -> Self {
         Self::new(|_, _| true)
     }
 }
 
-impl fmt::Debug for Expected {
+impl fmt::Debug for ExpectedBatches {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.lasts.lock().fmt(f)
     }
 }
 
-impl Expected {
+impl ExpectedBatches {
     /// `holds` returns whether the store has all batches of an epoch up to a sequence.
     pub fn new(holds: impl Fn(Epoch, Sequence) -> bool + Send + Sync + 'static) -> Self {
         Self {

@@ -13,7 +13,7 @@ pub use announcement::{
     Announcement, Confirmed, HeardNode, Nodes, Role, ServiceClaim, confirmed, not_reached,
 };
 pub use conflicts::ConflictDetector;
-pub use expected::Expected;
+pub use expected::ExpectedBatches;
 pub use seniority::{cannot_complete, may_be_bypassed};
 pub use service::{AcrossPartitions, claims, running_service};
 pub use witnesses::Witnesses;

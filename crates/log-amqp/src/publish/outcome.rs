@@ -35,7 +35,7 @@ const _: () = {
 
 /// How an attempt ended.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Outcome {
+pub(super) enum AttemptOutcome {
     /// Every copy was acknowledged, and none returned.
     Confirmed,
     /// A copy was returned: no queue received it.
@@ -72,7 +72,7 @@ pub(super) enum NextStep {
 
 /// The earlier attempts of one batch.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct History {
+pub(super) struct EarlierAttempts {
     /// Whether the batch was published before, so that some queues may have it.
     pub tried: bool,
     pub confirms_lost: u32,
@@ -81,28 +81,36 @@ pub(super) struct History {
 }
 
 /// Decides what to do after an attempt.
-pub(super) fn next_step(outcome: &Outcome, is_coordinator: bool, history: History) -> NextStep {
+pub(super) fn next_step(
+    outcome: &AttemptOutcome,
+    is_coordinator: bool,
+    history: EarlierAttempts,
+) -> NextStep {
     match outcome {
-        Outcome::Confirmed => NextStep::Durable,
-        Outcome::Returned if is_coordinator && history.returns + 1 >= RETURNS_MAX => {
+        AttemptOutcome::Confirmed => NextStep::Durable,
+        AttemptOutcome::Returned if is_coordinator && history.returns + 1 >= RETURNS_MAX => {
             NextStep::FreshConnection
         }
-        Outcome::Returned if is_coordinator => NextStep::DeclareAgain,
-        Outcome::Returned | Outcome::Nacked | Outcome::NotRequested => NextStep::FreshChannel,
-        Outcome::TimedOut if history.confirms_lost + 1 >= CONFIRMS_LOST_MAX => {
+        AttemptOutcome::Returned if is_coordinator => NextStep::DeclareAgain,
+        AttemptOutcome::Returned | AttemptOutcome::Nacked | AttemptOutcome::NotRequested => {
+            NextStep::FreshChannel
+        }
+        AttemptOutcome::TimedOut if history.confirms_lost + 1 >= CONFIRMS_LOST_MAX => {
             NextStep::FreshConnection
         }
-        Outcome::TimedOut => NextStep::FreshChannel,
+        AttemptOutcome::TimedOut => NextStep::FreshChannel,
         // Splitting is safe only on the first attempt. An earlier attempt may have reached some
         // queues through a broker node with a higher limit.
-        &Outcome::TooLarge { bytes_max } if !history.tried && bytes_max >= MESSAGE_BYTES_MIN => {
+        &AttemptOutcome::TooLarge { bytes_max }
+            if !history.tried && bytes_max >= MESSAGE_BYTES_MIN =>
+        {
             NextStep::TooLarge { bytes_max }
         }
-        Outcome::TooLarge { bytes_max } => NextStep::Refused(format!(
+        AttemptOutcome::TooLarge { bytes_max } => NextStep::Refused(format!(
             "the batch is larger than the broker's max_message_size of {bytes_max} bytes, which \
              must be at least {MESSAGE_BYTES_MIN} bytes and the same on all broker nodes"
         )),
-        Outcome::Failed(error) => {
+        AttemptOutcome::Failed(error) => {
             let lacks_exchange = is_coordinator && error.missing() == Some(Missing::Exchange);
             if lacks_exchange && !history.declared_again {
                 NextStep::DeclareAgain
@@ -116,7 +124,7 @@ pub(super) fn next_step(outcome: &Outcome, is_coordinator: bool, history: Histor
 }
 
 /// Combines the confirms for all copies of a batch. The worst result wins.
-pub(super) fn outcome(confirmations: Vec<lapin::Result<Confirmation>>) -> Outcome {
+pub(super) fn outcome(confirmations: Vec<lapin::Result<Confirmation>>) -> AttemptOutcome {
     let mut failed: Option<BrokerError> = None;
     let mut confirmed = Vec::with_capacity(confirmations.len());
     for confirmation in confirmations {
@@ -129,17 +137,19 @@ pub(super) fn outcome(confirmations: Vec<lapin::Result<Confirmation>>) -> Outcom
     }
     if let Some(error) = failed {
         return match error.message_bytes_max() {
-            Some(bytes_max) => Outcome::TooLarge { bytes_max },
-            None => Outcome::Failed(error),
+            Some(bytes_max) => AttemptOutcome::TooLarge { bytes_max },
+            None => AttemptOutcome::Failed(error),
         };
     }
-    let mut worst = Outcome::Confirmed;
+    let mut worst = AttemptOutcome::Confirmed;
     for confirmation in confirmed {
         match confirmation {
             Confirmation::Ack(None) => {}
-            Confirmation::Ack(Some(_)) | Confirmation::Nack(Some(_)) => return Outcome::Returned,
-            Confirmation::Nack(None) => worst = Outcome::Nacked,
-            Confirmation::NotRequested => worst = Outcome::NotRequested,
+            Confirmation::Ack(Some(_)) | Confirmation::Nack(Some(_)) => {
+                return AttemptOutcome::Returned;
+            }
+            Confirmation::Nack(None) => worst = AttemptOutcome::Nacked,
+            Confirmation::NotRequested => worst = AttemptOutcome::NotRequested,
         }
     }
     worst
@@ -151,12 +161,12 @@ mod tests {
     use crate::broker::error::refusal;
 
     /// A failure with the AMQP reply `code`; 404 stands for a missing exchange.
-    fn failed(code: u16) -> Outcome {
-        Outcome::Failed(refusal(code, "NOT_FOUND - no exchange 'x' in vhost '/'"))
+    fn failed(code: u16) -> AttemptOutcome {
+        AttemptOutcome::Failed(refusal(code, "NOT_FOUND - no exchange 'x' in vhost '/'"))
     }
 
-    fn step(outcome: &Outcome) -> NextStep {
-        next_step(outcome, true, History::default())
+    fn step(outcome: &AttemptOutcome) -> NextStep {
+        next_step(outcome, true, EarlierAttempts::default())
     }
 
     #[test]
@@ -164,20 +174,20 @@ mod tests {
         let of = |copies: Vec<Confirmation>| outcome(copies.into_iter().map(Ok).collect());
         let yes = || Confirmation::Ack(None);
         let no = || Confirmation::Nack(None);
-        assert_eq!(of(vec![yes(), yes()]), Outcome::Confirmed);
+        assert_eq!(of(vec![yes(), yes()]), AttemptOutcome::Confirmed);
         for copies in [vec![no(), yes()], vec![yes(), no()]] {
-            assert_eq!(of(copies), Outcome::Nacked);
+            assert_eq!(of(copies), AttemptOutcome::Nacked);
         }
         assert_eq!(
             of(vec![yes(), Confirmation::NotRequested]),
-            Outcome::NotRequested
+            AttemptOutcome::NotRequested
         );
-        assert_eq!(step(&Outcome::Confirmed), NextStep::Durable);
+        assert_eq!(step(&AttemptOutcome::Confirmed), NextStep::Durable);
         for other in [
-            Outcome::Returned,
-            Outcome::Nacked,
-            Outcome::NotRequested,
-            Outcome::TimedOut,
+            AttemptOutcome::Returned,
+            AttemptOutcome::Nacked,
+            AttemptOutcome::NotRequested,
+            AttemptOutcome::TimedOut,
             failed(404),
             failed(320),
         ] {
@@ -203,15 +213,15 @@ mod tests {
             Ok(Confirmation::Ack(Some(returned))),
             Ok(Confirmation::Ack(None)),
         ];
-        assert_eq!(outcome(copies), Outcome::Returned);
+        assert_eq!(outcome(copies), AttemptOutcome::Returned);
     }
 
     #[test]
     fn a_returned_message_is_declared_for_but_only_by_a_coordinator() {
-        assert_eq!(step(&Outcome::Returned), NextStep::DeclareAgain);
+        assert_eq!(step(&AttemptOutcome::Returned), NextStep::DeclareAgain);
         assert_eq!(step(&failed(404)), NextStep::DeclareAgain);
-        for outcome in [Outcome::Returned, failed(404)] {
-            let step = next_step(&outcome, false, History::default());
+        for outcome in [AttemptOutcome::Returned, failed(404)] {
+            let step = next_step(&outcome, false, EarlierAttempts::default());
             assert_eq!(step, NextStep::FreshChannel);
         }
     }
@@ -219,12 +229,12 @@ mod tests {
     /// A queue that is temporarily unavailable must neither be declared again nor end the epoch.
     #[test]
     fn not_found_without_a_missing_exchange_is_tried_again() {
-        let transient = Outcome::Failed(refusal(404, "NOT_FOUND - due to timeout"));
-        let again = History {
+        let transient = AttemptOutcome::Failed(refusal(404, "NOT_FOUND - due to timeout"));
+        let again = EarlierAttempts {
             declared_again: true,
-            ..History::default()
+            ..EarlierAttempts::default()
         };
-        for history in [History::default(), again] {
+        for history in [EarlierAttempts::default(), again] {
             let step = next_step(&transient, true, history);
             assert_eq!(step, NextStep::FreshChannel);
         }
@@ -237,16 +247,16 @@ mod tests {
         assert!(matches!(step(&failed(406)), NextStep::Refused(_)));
         assert!(matches!(step(&failed(311)), NextStep::Refused(_)));
         assert!(matches!(step(&failed(403)), NextStep::Refused(_)));
-        let again = History {
+        let again = EarlierAttempts {
             declared_again: true,
-            ..History::default()
+            ..EarlierAttempts::default()
         };
         assert!(matches!(
             next_step(&failed(404), true, again),
             NextStep::Refused(_)
         ));
         assert_eq!(
-            next_step(&Outcome::Returned, true, again),
+            next_step(&AttemptOutcome::Returned, true, again),
             NextStep::DeclareAgain
         );
     }
@@ -261,7 +271,7 @@ mod tests {
             other => panic!("{other}"),
         };
         let other = || lapin::Error::from(std::io::Error::other("closed"));
-        let too_large = Outcome::TooLarge { bytes_max: 65_536 };
+        let too_large = AttemptOutcome::TooLarge { bytes_max: 65_536 };
         assert_eq!(outcome(vec![Err(refusal()), Err(other())]), too_large);
         assert_eq!(
             outcome(vec![
@@ -273,21 +283,21 @@ mod tests {
         );
         assert!(matches!(
             outcome(vec![Err(other())]),
-            Outcome::Failed(error) if error.refusal().is_none()
+            AttemptOutcome::Failed(error) if error.refusal().is_none()
         ));
     }
 
     #[test]
     fn an_oversized_batch_may_be_split_while_no_queue_can_hold_a_copy() {
-        let too_large = |bytes_max| Outcome::TooLarge { bytes_max };
+        let too_large = |bytes_max| AttemptOutcome::TooLarge { bytes_max };
         let bytes_max = 65_536;
         assert_eq!(
             step(&too_large(bytes_max)),
             NextStep::TooLarge { bytes_max }
         );
-        let tried = History {
+        let tried = EarlierAttempts {
             tried: true,
-            ..History::default()
+            ..EarlierAttempts::default()
         };
         assert!(matches!(
             next_step(&too_large(bytes_max), true, tried),
@@ -299,30 +309,30 @@ mod tests {
     /// A broker node with outdated metadata does not know queues that were declared at other nodes.
     #[test]
     fn a_repeatedly_returned_batch_is_tried_at_another_node() {
-        let again = History {
+        let again = EarlierAttempts {
             returns: 1,
             declared_again: true,
-            ..History::default()
+            ..EarlierAttempts::default()
         };
         assert_eq!(
-            next_step(&Outcome::Returned, true, again),
+            next_step(&AttemptOutcome::Returned, true, again),
             NextStep::FreshConnection
         );
         assert_eq!(
-            next_step(&Outcome::Returned, false, again),
+            next_step(&AttemptOutcome::Returned, false, again),
             NextStep::FreshChannel
         );
     }
 
     #[test]
     fn confirms_that_never_come_take_a_channel_then_the_connection() {
-        assert_eq!(step(&Outcome::TimedOut), NextStep::FreshChannel);
-        let again = History {
+        assert_eq!(step(&AttemptOutcome::TimedOut), NextStep::FreshChannel);
+        let again = EarlierAttempts {
             confirms_lost: 1,
-            ..History::default()
+            ..EarlierAttempts::default()
         };
         assert_eq!(
-            next_step(&Outcome::TimedOut, true, again),
+            next_step(&AttemptOutcome::TimedOut, true, again),
             NextStep::FreshConnection
         );
     }

@@ -15,11 +15,11 @@ use lapin::{Channel, Confirmation};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::outcome::{History, NextStep, Outcome, next_step, outcome};
-use super::state::{Append, Publishing};
+use super::outcome::{AttemptOutcome, EarlierAttempts, NextStep, next_step, outcome};
+use super::state::{Publishing, QueuedAppend};
 use crate::broker::connection::{confirming_channel, publish as publish_to, wait_before};
 use crate::broker::failure_log::remake_advice;
-use crate::broker::{BrokerError, FailureLog, Names, Report};
+use crate::broker::{BrokerError, BrokerNames, FailureLog, FailureReport};
 use headcount_log::{AppendError, Recipients, wire};
 use headcount_replication::{Batch, BatchId, CounterName};
 use headcount_telemetry::{self as telemetry, traced};
@@ -59,7 +59,7 @@ impl PartitionPublisher {
     /// will be republished, because the new targets are then announced as reached.
     fn adopt(&mut self) {
         let targets = self.targets.borrow_and_update().clone();
-        let names = Names::new(&self.publishing.options);
+        let names = BrokerNames::new(&self.publishing.options);
         let queue = |counter: &CounterName| (counter.clone(), names.queue(counter));
         self.queues = targets.iter().map(queue).collect();
         self.publishing.note_reached(targets);
@@ -128,9 +128,9 @@ impl PartitionPublisher {
         queues: &[&Target],
         bytes: &[u8],
         noted: &Copies,
-    ) -> Outcome {
+    ) -> AttemptOutcome {
         if self.queues.is_empty() {
-            return Outcome::Returned;
+            return AttemptOutcome::Returned;
         }
         // All copies are published concurrently: each is written to the connection at its first
         // poll, then waits for its confirm. Each confirm may carry the return of another copy, so
@@ -154,7 +154,7 @@ impl PartitionPublisher {
                 // A blocked broker has not read the batch yet, so a retry would only add to its
                 // backlog.
                 Err(_) if was_blocked || self.publishing.is_blocked() => {}
-                Err(_) => return Outcome::TimedOut,
+                Err(_) => return AttemptOutcome::TimedOut,
             }
         }
     }
@@ -172,7 +172,10 @@ impl PartitionPublisher {
 }
 
 /// Publishes batches in order until all senders of `appends` are dropped.
-pub(super) async fn run(mut publisher: PartitionPublisher, mut appends: mpsc::Receiver<Append>) {
+pub(super) async fn run(
+    mut publisher: PartitionPublisher,
+    mut appends: mpsc::Receiver<QueuedAppend>,
+) {
     let publishing = Arc::clone(&publisher.publishing);
     let mut status = publishing.status.subscribe();
     loop {
@@ -185,7 +188,7 @@ pub(super) async fn run(mut publisher: PartitionPublisher, mut appends: mpsc::Re
             }
             append = appends.recv() => append,
         };
-        let Some(Append {
+        let Some(QueuedAppend {
             batch,
             recipients,
             done,
@@ -215,7 +218,7 @@ async fn publish(
     recipients: &Recipients,
 ) -> Result<(), AppendError> {
     let bytes = wire::encode(batch);
-    let mut history = History::default();
+    let mut history = EarlierAttempts::default();
     let mut failures = 0;
     let mut failure_log = FailureLog::default();
     loop {
@@ -236,7 +239,7 @@ async fn publish(
             return Ok(());
         }
         let lacking = copies.lacking(&queues);
-        if matches!(outcome, Outcome::Nacked) {
+        if matches!(outcome, AttemptOutcome::Nacked) {
             let names = Vec::from_iter(lacking.iter().map(|name| name.as_str())).join(", ");
             let error = format!("the queue of {names} rejects messages; it may be full");
             publisher.publishing.options.health.note(CONFIRMING, error);
@@ -271,14 +274,14 @@ async fn publish(
     }
 }
 
-fn note(outcome: &Outcome, history: &mut History) {
+fn note(outcome: &AttemptOutcome, history: &mut EarlierAttempts) {
     history.tried = true;
     match outcome {
-        Outcome::TimedOut => {
+        AttemptOutcome::TimedOut => {
             history.confirms_lost += 1;
             telemetry::count(telemetry::CONFIRMS_TIMED_OUT, 1);
         }
-        Outcome::Returned => {
+        AttemptOutcome::Returned => {
             history.returns += 1;
             telemetry::count(telemetry::PUBLISHES_RETURNED, 1);
         }
@@ -289,15 +292,15 @@ fn note(outcome: &Outcome, history: &mut History) {
 /// Counts and logs an attempt that the queues of `counters` did not confirm.
 fn log_unconfirmed(
     failure_log: &mut FailureLog,
-    failure: &Outcome,
+    failure: &AttemptOutcome,
     step: &NextStep,
     id: BatchId,
     counters: &[&CounterName],
     prefix: &str,
 ) {
     match failure_log.note(Instant::now()) {
-        Report::Nothing => {}
-        Report::Stuck if unconfirmed_for_lost_members(failure) && !counters.is_empty() => {
+        FailureReport::Nothing => {}
+        FailureReport::Stuck if unconfirmed_for_lost_members(failure) && !counters.is_empty() => {
             let advice = remake_advice(counters.iter().copied(), prefix);
             tracing::error!(
                 ?failure,
@@ -307,17 +310,17 @@ fn log_unconfirmed(
                 "queues do not confirm batches"
             );
         }
-        Report::Failure | Report::Stuck => {
+        FailureReport::Failure | FailureReport::Stuck => {
             tracing::warn!(?failure, ?step, ?id, ?counters, "batch not confirmed");
         }
     }
 }
 
 /// Whether a batch may be unconfirmed because a queue has lost its members.
-fn unconfirmed_for_lost_members(failure: &Outcome) -> bool {
+fn unconfirmed_for_lost_members(failure: &AttemptOutcome) -> bool {
     match failure {
-        Outcome::Nacked | Outcome::TimedOut => true,
-        Outcome::Failed(error) => error.is(AMQPHardError::INTERNALERROR),
+        AttemptOutcome::Nacked | AttemptOutcome::TimedOut => true,
+        AttemptOutcome::Failed(error) => error.is(AMQPHardError::INTERNALERROR),
         _ => false,
     }
 }

@@ -15,9 +15,9 @@ use tokio::task::JoinHandle;
 
 use super::partition_publisher::{self, PartitionPublisher};
 use super::queue_monitor::{self, QueueMonitor};
-use super::state::{AmqpRole, Append, LogStatus, Publishing, Rename};
+use super::state::{AmqpRole, LogStatus, Publishing, QueuedAppend, Rename};
 use crate::broker::connection::{confirming_channel, publish};
-use crate::broker::{Broker, BrokerError, Dialer, Link, LinkEvent, Names};
+use crate::broker::{Broker, BrokerError, BrokerNames, Dialer, Link, LinkEvent};
 use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
 use crate::options::{AmqpOptions, Layout, NamedCounters};
 use headcount_log::{AppendError, Log, Recipients, wire};
@@ -34,7 +34,7 @@ const DECLARATIONS_WAITING_MAX: usize = 16;
 /// clone is dropped and all accepted batches are confirmed.
 #[derive(Clone)]
 pub struct AmqpLog {
-    appends: mpsc::Sender<Append>,
+    appends: mpsc::Sender<QueuedAppend>,
     options: Arc<AmqpOptions>,
     connection: watch::Receiver<Option<Arc<Connection>>>,
     status: watch::Receiver<LogStatus>,
@@ -102,7 +102,7 @@ impl AmqpLog {
         let Some(connection) = self.connection.borrow().clone() else {
             return false;
         };
-        let queue = Names::new(&self.options).generation(counter);
+        let queue = BrokerNames::new(&self.options).generation(counter);
         let bytes = wire::encode(&Batch::sentinel(sentinel));
         let confirmed = async {
             let channel = confirming_channel(&connection).await.ok()?;
@@ -121,7 +121,7 @@ impl AmqpLog {
 
     async fn publish(&self, batch: Arc<Batch>, recipients: Recipients) -> Result<(), AppendError> {
         let (done, confirmed) = oneshot::channel();
-        let append = Append {
+        let append = QueuedAppend {
             batch,
             recipients,
             done,

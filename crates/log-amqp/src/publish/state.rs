@@ -81,7 +81,7 @@ pub struct LogStatus {
     pub named: Option<NamedCounters>,
 }
 
-pub(super) struct Append {
+pub(super) struct QueuedAppend {
     pub batch: Arc<Batch>,
     pub recipients: Recipients,
     pub done: oneshot::Sender<Result<(), AppendError>>,

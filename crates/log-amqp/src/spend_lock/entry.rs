@@ -20,7 +20,7 @@
 use std::collections::BTreeMap;
 
 use headcount_log::wire;
-use headcount_model::{Fields, GroupedItems, TenantItems};
+use headcount_model::{FieldReader, GroupedItems, TenantItems};
 use headcount_replication::{Batch, BatchId, Epoch};
 
 const MAGIC_AND_VERSION: [u8; 4] = *b"HCJ\x01";
@@ -47,7 +47,7 @@ pub(crate) struct Stamp {
 
 /// A message of the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Entry {
+pub(crate) enum JournalMessage {
     /// Shows its publisher where the journal ended.
     Bookmark(u64),
     /// Reserves a term.
@@ -61,7 +61,7 @@ pub(crate) enum Entry {
     },
 }
 
-impl Entry {
+impl JournalMessage {
     /// The parts of a record; at least one, because an empty record supersedes the earlier ones.
     pub(super) fn record(stamp: Stamp, pledged: &GroupedItems) -> Vec<Self> {
         let mut parts = wire::parts(pledged, ENTRY_BYTES_MAX - PART_OVERHEAD_BYTES);
@@ -105,7 +105,7 @@ impl Entry {
         if crc32fast::hash(body) != u32::from_le_bytes(*checksum) {
             return None;
         }
-        let mut fields = Fields(body.strip_prefix(&MAGIC_AND_VERSION)?);
+        let mut fields = FieldReader(body.strip_prefix(&MAGIC_AND_VERSION)?);
         let [kind] = fields.take().ok()?;
         let number = u64::from_le_bytes(fields.take().ok()?);
         match kind {
@@ -116,7 +116,7 @@ impl Entry {
         }
     }
 
-    fn decode_part(term: u64, mut fields: Fields<'_>) -> Option<Self> {
+    fn decode_part(term: u64, mut fields: FieldReader<'_>) -> Option<Self> {
         let sequence = u64::from_le_bytes(fields.take().ok()?);
         let index = u32::from_le_bytes(fields.take().ok()?);
         let count = u32::from_le_bytes(fields.take().ok()?);
@@ -142,14 +142,14 @@ pub(super) struct Succession {
 }
 
 impl Succession {
-    pub(super) fn of(entries: Vec<Entry>) -> Self {
+    pub(super) fn of(entries: Vec<JournalMessage>) -> Self {
         let mut highest = 0;
         let mut records = BTreeMap::<_, BTreeMap<_, _>>::new();
         for entry in entries {
             match entry {
-                Entry::Bookmark(_) => {}
-                Entry::Claim(term) => highest = highest.max(term),
-                Entry::Part {
+                JournalMessage::Bookmark(_) => {}
+                JournalMessage::Claim(term) => highest = highest.max(term),
+                JournalMessage::Part {
                     stamp,
                     index,
                     count,
@@ -191,8 +191,8 @@ mod tests {
         Vec::from_iter((0..count).map(reading)).into()
     }
 
-    fn record(term: u64, sequence: u64, count: u64) -> Vec<Entry> {
-        Entry::record(Stamp { term, sequence }, &readings(count))
+    fn record(term: u64, sequence: u64, count: u64) -> Vec<JournalMessage> {
+        JournalMessage::record(Stamp { term, sequence }, &readings(count))
     }
 
     proptest! {
@@ -204,15 +204,15 @@ mod tests {
             count in 0..300_u64,
         ) {
             let mut entries = record(term, sequence, count);
-            entries.extend([Entry::Claim(term), Entry::Bookmark(sequence)]);
+            entries.extend([JournalMessage::Claim(term), JournalMessage::Bookmark(sequence)]);
             for entry in &entries {
                 let mut bytes = entry.encode();
                 prop_assert!(bytes.len() <= ENTRY_BYTES_MAX);
-                prop_assert_eq!(Entry::decode(&bytes), Some(entry.clone()));
+                prop_assert_eq!(JournalMessage::decode(&bytes), Some(entry.clone()));
                 let at = at % bytes.len();
-                prop_assert_eq!(Entry::decode(&bytes[..at]), None);
+                prop_assert_eq!(JournalMessage::decode(&bytes[..at]), None);
                 bytes[at] ^= 1;
-                prop_assert_eq!(Entry::decode(&bytes), None);
+                prop_assert_eq!(JournalMessage::decode(&bytes), None);
             }
             prop_assert_eq!(Succession::of(entries).inherited, readings(count));
         }
@@ -224,16 +224,22 @@ mod tests {
         let bookmark = include_bytes!("../fixtures/journal_bookmark_v1.bin");
         let claim = include_bytes!("../fixtures/journal_claim_v1.bin");
         let part = include_bytes!("../fixtures/journal_part_v1.bin");
-        assert_eq!(Entry::decode(bookmark), Some(Entry::Bookmark(9)));
-        assert_eq!(Entry::decode(claim), Some(Entry::Claim(4)));
-        assert_eq!(Entry::decode(part), record(2, 3, 2).pop());
+        assert_eq!(
+            JournalMessage::decode(bookmark),
+            Some(JournalMessage::Bookmark(9))
+        );
+        assert_eq!(
+            JournalMessage::decode(claim),
+            Some(JournalMessage::Claim(4))
+        );
+        assert_eq!(JournalMessage::decode(part), record(2, 3, 2).pop());
     }
 
     #[test]
     fn a_successor_inherits_the_highest_complete_record_and_exceeds_every_term() {
         let mut torn = record(2, 3, 300);
         torn[0] = torn[1].clone();
-        let others = vec![Entry::Claim(4), Entry::Bookmark(9)];
+        let others = vec![JournalMessage::Claim(4), JournalMessage::Bookmark(9)];
         let late = record(1, 8, 7);
         let mut entries = [record(2, 1, 5), record(2, 2, 200), torn, late, others].concat();
         for _ in 0..2 {

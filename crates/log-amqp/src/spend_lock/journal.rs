@@ -10,7 +10,7 @@ use lapin::types::FieldTable;
 use lapin::{Acker, Channel, Connection, Consumer};
 
 use super::chain::Chain;
-use super::entry::{Entry, Stamp, Succession};
+use super::entry::{JournalMessage, Stamp, Succession};
 use super::obstacle::Obstacle;
 use crate::broker::connection::{confirming_channel, publish};
 use crate::broker::names::queue_arguments;
@@ -74,12 +74,15 @@ impl Journal {
         chain: &mut Chain<'_>,
     ) -> Result<GroupedItems, Obstacle> {
         let backlog = self.read(chain).await?;
-        let entries = backlog.messages.iter().map(|bytes| Entry::decode(bytes));
+        let entries = backlog
+            .messages
+            .iter()
+            .map(|bytes| JournalMessage::decode(bytes));
         let entries = entries.collect::<Option<_>>();
         let entries = entries.ok_or_else(|| Obstacle::JournalUnreadable(self.queue.clone()))?;
         let Succession { term, inherited } = Succession::of(entries);
         // Without a confirmed claim, two rivals could write records of the same term.
-        self.store(chain, &[Entry::Claim(term)]).await?;
+        self.store(chain, &[JournalMessage::Claim(term)]).await?;
         chain.extend().await?;
         chain.confirm().await?;
         self.stamp = Stamp { term, sequence: 0 };
@@ -138,7 +141,7 @@ impl Journal {
     ) -> Result<(), BrokerError> {
         let channel = confirming_channel(connection).await?;
         self.stamp.sequence += 1;
-        for part in Entry::record(self.stamp, pledged) {
+        for part in JournalMessage::record(self.stamp, pledged) {
             publish(&channel, &self.queue, &part.encode(), false)
                 .await?
                 .await?;
@@ -152,14 +155,18 @@ impl Journal {
         pledged: &GroupedItems,
     ) -> Result<(), Obstacle> {
         self.stamp.sequence += 1;
-        let parts = Entry::record(self.stamp, pledged);
+        let parts = JournalMessage::record(self.stamp, pledged);
         self.untrimmed += parts.len();
         self.has_readings |= !pledged.is_empty();
         self.store(chain, &parts).await
     }
 
-    async fn store(&self, chain: &mut Chain<'_>, entries: &[Entry]) -> Result<(), Obstacle> {
-        let messages: Vec<_> = entries.iter().map(Entry::encode).collect();
+    async fn store(
+        &self,
+        chain: &mut Chain<'_>,
+        entries: &[JournalMessage],
+    ) -> Result<(), Obstacle> {
+        let messages: Vec<_> = entries.iter().map(JournalMessage::encode).collect();
         let is_stored = chain.store(&self.queue, &messages).await?;
         let rejected = || Obstacle::JournalRejected(self.queue.clone());
         is_stored.ok_or_else(rejected)
@@ -168,7 +175,7 @@ impl Journal {
     /// Gets every entry that was stored before the call, and was not removed.
     async fn read(&mut self, chain: &mut Chain<'_>) -> Result<Backlog, Obstacle> {
         assert!(self.reader.is_none(), "a failed read ends its connection");
-        let bookmark = Entry::Bookmark(chain.nonce());
+        let bookmark = JournalMessage::Bookmark(chain.nonce());
         self.store(chain, std::slice::from_ref(&bookmark)).await?;
         let connection = chain.connection;
         let bookmark = bookmark.encode();

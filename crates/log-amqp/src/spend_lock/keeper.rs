@@ -18,7 +18,7 @@ use super::rivals::SILENCE_MAX;
 use super::state::Tenure;
 use super::{CONFIRM_INTERVAL, Shared, SpendLock};
 use crate::broker::connection::{random, wait_before};
-use crate::broker::{Broker, BrokerError, Dialer, FailureLog, Link, Report};
+use crate::broker::{Broker, BrokerError, Dialer, FailureLog, FailureReport, Link};
 use crate::discovery::presence::wait_for;
 use crate::identity::cluster_probe;
 use crate::peers::Announcement;
@@ -228,7 +228,7 @@ impl Keeper {
     }
 
     fn note(&mut self, obstacle: Obstacle) {
-        if self.failures > 0 && self.failure_log.note(Instant::now()) != Report::Nothing {
+        if self.failures > 0 && self.failure_log.note(Instant::now()) != FailureReport::Nothing {
             let error = self.shared.explain(&obstacle);
             tracing::warn!(error, "taking the spend lock failed; retrying");
         }

@@ -26,8 +26,8 @@ use tokio::time::{Instant, sleep};
 use self::keeper::Keeper;
 use self::obstacle::Obstacle;
 use self::rivals::Rivals;
-use self::state::{Failure, Outage, State, Tenure};
-use crate::broker::Names;
+use self::state::{HolderFailure, Outage, SpendLockState, Tenure};
+use crate::broker::BrokerNames;
 use crate::discovery::presence::{Presence, SpendClaim};
 use crate::options::AmqpOptions;
 use crate::peers::{Announcement, Nodes};
@@ -59,7 +59,7 @@ struct Shared {
     listening: watch::Receiver<Option<Instant>>,
     announcing: watch::Receiver<Weak<Connection>>,
     claim: watch::Sender<SpendClaim>,
-    state: Mutex<State>,
+    state: Mutex<SpendLockState>,
     /// Tells the keeper that `state` has work.
     wake: Notify,
     append: OnceLock<Box<Append>>,
@@ -82,7 +82,7 @@ impl SpendLock {
         let layout = options.layout.as_ref();
         let prefix = layout.map_or(&options.prefix, |layout| &layout.prefix);
         let shared = Arc::new(Shared {
-            queue: Names::of_prefix(prefix).spend_lock(),
+            queue: BrokerNames::of_prefix(prefix).spend_lock(),
             options: Arc::clone(options),
             life: presence.life,
             nodes: presence.nodes(),
@@ -180,7 +180,7 @@ impl SpendLock {
             self.shared.update(|state| {
                 let failure = failure.zip(self.shared.holder(state));
                 let at = Instant::now();
-                state.failure = failure.map(|(why, holder)| Failure { why, at, holder });
+                state.failure = failure.map(|(why, holder)| HolderFailure { why, at, holder });
             });
         }
     }
@@ -214,7 +214,7 @@ impl Shared {
     }
 
     /// The incarnation id of the holder, which may be this process.
-    fn holder(&self, state: &State) -> Option<u64> {
+    fn holder(&self, state: &SpendLockState) -> Option<u64> {
         match state.tenure {
             Some(_) => self.life,
             None => Some(self.rivals().holder()?.announcement.life),
@@ -248,12 +248,12 @@ impl Shared {
         cause.explain(&self.queue)
     }
 
-    fn obstacle(&self, state: &State) -> Option<String> {
+    fn obstacle(&self, state: &SpendLockState) -> Option<String> {
         let alarm = self.has_alarm().then_some(&Obstacle::Alarm);
         Some(self.explain(alarm.or(state.obstacle.as_ref())?))
     }
 
-    fn outage(&self, state: &State) -> Option<String> {
+    fn outage(&self, state: &SpendLockState) -> Option<String> {
         if self.has_alarm() {
             // Spends are rejected before they ask for the lock, so the state shows nothing.
             return self.obstacle(state);
@@ -267,14 +267,14 @@ impl Shared {
 
     /// Describes a holder that has fallen silent. This is not announced, because every coordinator
     /// notices the silence itself.
-    fn silence(&self, state: &mut State) -> Option<String> {
+    fn silence(&self, state: &mut SpendLockState) -> Option<String> {
         let is_own_tenure = state.tenure.is_some();
         state.last_holder.observe(&self.rivals(), is_own_tenure);
         state.last_holder.silence(&self.nodes.borrow())
     }
 
     /// Changes the state, and shows the result in the metrics and to the other coordinators.
-    fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    fn update<T>(&self, change: impl FnOnce(&mut SpendLockState) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state);
         let outage = self.outage(&state);

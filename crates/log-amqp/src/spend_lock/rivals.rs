@@ -71,7 +71,7 @@ impl Rivals {
 mod tests {
     use super::*;
     use crate::spend_lock::SpendLock;
-    use crate::spend_lock::state::State;
+    use crate::spend_lock::state::SpendLockState;
 
     /// One signed coordinator of this release, which was heard `age_s` ago.
     fn heard(age_s: u64, change: impl Fn(&mut Announcement)) -> Rivals {
@@ -114,7 +114,7 @@ mod tests {
     fn a_silent_holder_is_replaced_without_a_spend_but_a_released_lock_stays_free() {
         let holder = |age_s| heard(age_s, |node| node.holds_spend_lock = true);
         for (later, is_requested) in [(holder(5), true), (heard(0, |_| ()), false)] {
-            let mut state = State::default();
+            let mut state = SpendLockState::default();
             state.observe(&holder(0), Instant::now());
             state.observe(&later, Instant::now());
             assert_eq!(state.requested_at.is_some(), is_requested);

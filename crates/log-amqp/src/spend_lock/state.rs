@@ -44,7 +44,7 @@ impl Tenure {
 }
 
 /// Why a spend failed although the lock had a holder.
-pub(super) struct Failure {
+pub(super) struct HolderFailure {
     pub why: String,
     pub at: Instant,
     /// The holder's incarnation id.
@@ -52,13 +52,13 @@ pub(super) struct Failure {
 }
 
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct SpendLockState {
     pub tenure: Option<Tenure>,
     /// Since when this coordinator has needed a holder, without hearing or becoming one.
     pub requested_at: Option<Instant>,
     /// What ended the last attempt or tenure, until there is a holder again.
     pub obstacle: Option<Obstacle>,
-    pub failure: Option<Failure>,
+    pub failure: Option<HolderFailure>,
     /// The incarnation id of the rival that announced the lock at the last look.
     pub other_holder: Option<u64>,
     pub last_holder: LastHolder,
@@ -71,7 +71,7 @@ pub(super) enum Outage {
     Failed(String),
 }
 
-impl State {
+impl SpendLockState {
     pub(super) fn request(&mut self, now: Instant) {
         self.requested_at.get_or_insert(now);
     }
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_request_becomes_an_outage_until_a_holder_is_heard_after_it() {
-        let mut state = State::default();
+        let mut state = SpendLockState::default();
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         assert_eq!(state.outage(None, at(9)), None);
@@ -135,9 +135,9 @@ mod tests {
     fn a_failure_is_reported_for_a_minute_or_until_the_holder_changes() {
         let why = "refused".to_owned();
         let at = Instant::now();
-        let state = State {
-            failure: Some(Failure { why, at, holder: 1 }),
-            ..State::default()
+        let state = SpendLockState {
+            failure: Some(HolderFailure { why, at, holder: 1 }),
+            ..SpendLockState::default()
         };
         let outage = |holder, age_s| state.outage(Some(holder), at + Duration::from_secs(age_s));
         assert_eq!(outage(1, 59), Some(Outage::Failed("refused".into())));

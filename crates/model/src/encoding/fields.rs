@@ -12,9 +12,9 @@ use crate::{GroupName, ITEM_HASH_BYTES};
 pub struct Malformed(pub &'static str);
 
 /// The bytes that are not decoded yet.
-pub struct Fields<'b>(pub &'b [u8]);
+pub struct FieldReader<'b>(pub &'b [u8]);
 
-impl<'b> Fields<'b> {
+impl<'b> FieldReader<'b> {
     /// Takes the next `N` bytes.
     ///
     /// # Errors

@@ -189,8 +189,8 @@ impl GroupedItems {
 
     /// Merges the items of `posts`. Also returns which items belong to which post. Merging copies
     /// the items, which briefly doubles their memory; the batch size limit bounds that.
-    pub fn merge(mut posts: impl ExactSizeIterator<Item = Self>) -> (Self, Shares) {
-        let mut shares = Shares {
+    pub fn merge(mut posts: impl ExactSizeIterator<Item = Self>) -> (Self, PostShares) {
+        let mut shares = PostShares {
             posts: posts.len(),
             runs: Vec::new(),
         };
@@ -293,14 +293,14 @@ pub struct NewItems {
 
 /// Which post each item of a batch belongs to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Shares {
+pub struct PostShares {
     posts: usize,
     /// The owners of the batch's items, run-length encoded: a post's index, and a number of
     /// consecutive items. Empty if there is only one post.
     runs: Vec<(u32, u32)>,
 }
 
-impl Shares {
+impl PostShares {
     /// Returns how many of the batch's `new` items belong to each post.
     pub fn of_posts(&self, new: &NewItems) -> SmallVec<u64, 1> {
         if self.posts == 1 {

@@ -23,7 +23,7 @@ pub const COHORTS_MAX: usize = 100;
     Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, VariantArray,
 )]
 #[serde(rename_all = "lowercase")]
-pub enum Measure {
+pub enum UsageMeasure {
     /// The ids that were seen in the bucket.
     #[default]
     Distinct,
@@ -31,7 +31,7 @@ pub enum Measure {
     New,
 }
 
-impl Measure {
+impl UsageMeasure {
     /// All measures. The API, its description and the commands take their names from here.
     pub const ALL: &[Self] = Self::VARIANTS;
 
@@ -85,12 +85,12 @@ impl UsageKind {
     }
 
     /// Whether the kind is valid for `period` and `measure`.
-    pub fn suits(self, period: &Period, measure: Measure) -> bool {
+    pub fn suits(self, period: &Period, measure: UsageMeasure) -> bool {
         match (self, measure) {
             (Self::Plain, _) => true,
-            (_, Measure::New) => false,
-            (Self::Rolling(_), Measure::Distinct) => self.window() <= period.buckets(),
-            (Self::Cohorts, Measure::Distinct) => period.buckets() <= COHORTS_MAX,
+            (_, UsageMeasure::New) => false,
+            (Self::Rolling(_), UsageMeasure::Distinct) => self.window() <= period.buckets(),
+            (Self::Cohorts, UsageMeasure::Distinct) => period.buckets() <= COHORTS_MAX,
         }
     }
 
@@ -142,10 +142,10 @@ impl Period {
     }
 
     /// The quarter-hours on whose sightings a measure depends.
-    pub fn read_by(&self, measure: Measure) -> Range<Quarter> {
+    pub fn read_by(&self, measure: UsageMeasure) -> Range<Quarter> {
         match measure {
-            Measure::Distinct => self.quarters(),
-            Measure::New => Quarter::FIRST..self.quarters().end,
+            UsageMeasure::Distinct => self.quarters(),
+            UsageMeasure::New => Quarter::FIRST..self.quarters().end,
         }
     }
 }

@@ -33,9 +33,9 @@ const TEXT_MEMBERS: usize = 3 << 8;
 
 /// An occurrence of a value in a bucket, and perhaps in a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Member(u128);
+pub struct DistinctMember(u128);
 
-impl Member {
+impl DistinctMember {
     /// `group` is `None` if the reading's group is not on the page.
     #[inline]
     pub fn new(value: ItemHash, bucket: usize, group: Option<usize>) -> Self {
@@ -74,15 +74,15 @@ impl Member {
     }
 }
 
-/// A sorted set of [`Member`]s, or only its counts; cheap to clone.
+/// A sorted set of [`DistinctMember`]s, or only its counts; cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ValueSet {
-    members: Arc<Vec<Member>>,
+    members: Arc<Vec<DistinctMember>>,
     /// The count of each bucket and the total, in place of any members.
     counted: Option<Arc<[i64]>>,
 }
 
-fn remove_redundant(members: &mut Vec<Member>) {
+fn remove_redundant(members: &mut Vec<DistinctMember>) {
     members.dedup_by(|next, kept| {
         next == kept || next.group().is_none() && next.pair() == kept.pair()
     });
@@ -104,7 +104,7 @@ impl ValueSet {
     }
 
     /// The members, ascending.
-    pub fn members(&self) -> &[Member] {
+    pub fn members(&self) -> &[DistinctMember] {
         &self.members
     }
 
@@ -118,7 +118,7 @@ impl ValueSet {
         self.members.is_empty() && self.counted.is_none()
     }
 
-    pub(crate) fn extend(&mut self, added: impl ExactSizeIterator<Item = Member>) {
+    pub(crate) fn extend(&mut self, added: impl ExactSizeIterator<Item = DistinctMember>) {
         let members = Arc::make_mut(&mut self.members);
         let known = members.len();
         members.reserve_exact(added.len());
@@ -164,7 +164,7 @@ impl ValueSet {
     /// Whether its indexes or its counts fit `buckets` and `groups`.
     pub fn is_within(&self, buckets: usize, groups: usize) -> bool {
         let is_within =
-            |member: &Member| member.bucket() < buckets && member.group() < Some(groups);
+            |member: &DistinctMember| member.bucket() < buckets && member.group() < Some(groups);
         match &self.counted {
             Some(counts) => counts.len() == buckets + 1 && groups == 0,
             None => self.members.iter().all(is_within),
@@ -183,9 +183,9 @@ impl ValueSet {
             for row in member.group().into_iter().chain([groups]) {
                 let before = last[row].replace(member);
                 counts[row][member.bucket()] +=
-                    i64::from(before.map(Member::pair) != Some(member.pair()));
+                    i64::from(before.map(DistinctMember::pair) != Some(member.pair()));
                 counts[row][buckets] +=
-                    i64::from(before.map(Member::value) != Some(member.value()));
+                    i64::from(before.map(DistinctMember::value) != Some(member.value()));
             }
         }
         counts
@@ -211,7 +211,7 @@ impl ValueSet {
             members.extend(
                 whole
                     .iter()
-                    .map(|bytes| Member(u128::from_be_bytes(*bytes))),
+                    .map(|bytes| DistinctMember(u128::from_be_bytes(*bytes))),
             );
         }
         members.is_sorted_by(|one, next| one < next).then(|| Self {
@@ -255,7 +255,7 @@ mod tests {
             let mut set = ValueSet::default();
             for batch in seen.chunks(400) {
                 set.extend(batch.iter().map(|(value, bucket, group)| {
-                    Member::new(ItemHash([*value; _]), *bucket, *group)
+                    DistinctMember::new(ItemHash([*value; _]), *bucket, *group)
                 }));
             }
             prop_assert_eq!(ValueSet::read(&set.to_string()), Some(set.clone()));

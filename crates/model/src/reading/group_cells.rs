@@ -11,7 +11,7 @@ use std::fmt;
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::meters::{Cell, GroupKey};
+use super::meters::{BucketAggregate, GroupKey};
 
 /// The dimension values in a key of [`GroupCells`].
 pub fn split_group_key(key: &str) -> GroupKey {
@@ -24,7 +24,7 @@ pub struct GroupCells {
     keys: String,
     /// Where each key ends in `keys`.
     ends: Vec<usize>,
-    cells: Vec<Cell>,
+    cells: Vec<BucketAggregate>,
     /// The number of cells of a group; 0 without groups.
     width: usize,
 }
@@ -55,19 +55,19 @@ impl GroupCells {
 
     /// The cells of the group at `index`.
     #[inline]
-    pub fn cells(&self, index: usize) -> &[Cell] {
+    pub fn cells(&self, index: usize) -> &[BucketAggregate] {
         &self.cells[index * self.width..][..self.width]
     }
 
     /// Like [`Self::cells`], to change them.
     #[inline]
-    pub fn cells_mut(&mut self, index: usize) -> &mut [Cell] {
+    pub fn cells_mut(&mut self, index: usize) -> &mut [BucketAggregate] {
         &mut self.cells[index * self.width..][..self.width]
     }
 
     /// The key and the cells of each group.
     #[inline]
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &[Cell])> + Clone {
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &[BucketAggregate])> + Clone {
         (0..self.len()).map(|index| (self.key(index), self.cells(index)))
     }
 
@@ -80,7 +80,7 @@ impl GroupCells {
 
     /// Appends a group, which must have as many cells as the others.
     #[inline]
-    pub fn push(&mut self, key: &str, cells: impl IntoIterator<Item = Cell>) {
+    pub fn push(&mut self, key: &str, cells: impl IntoIterator<Item = BucketAggregate>) {
         self.keys.push_str(key);
         self.ends.push(self.keys.len());
         self.cells.extend(cells);
@@ -124,7 +124,7 @@ impl GroupCells {
     }
 }
 
-impl<K: AsRef<str>, C: AsRef<[Cell]>> FromIterator<(K, C)> for GroupCells {
+impl<K: AsRef<str>, C: AsRef<[BucketAggregate]>> FromIterator<(K, C)> for GroupCells {
     fn from_iter<I: IntoIterator<Item = (K, C)>>(groups: I) -> Self {
         let mut all = Self::default();
         for (key, cells) in groups {
@@ -166,7 +166,9 @@ impl<'de> Visitor<'de> for GroupsVisitor {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut groups: A) -> Result<GroupCells, A::Error> {
         let mut all = GroupCells::default();
-        while let Some((values, cells)) = groups.next_element::<(GroupKey, Vec<Cell>)>()? {
+        while let Some((values, cells)) =
+            groups.next_element::<(GroupKey, Vec<BucketAggregate>)>()?
+        {
             let has_key = !values.is_empty() && !values.iter().any(|text| text.contains('\0'));
             if !has_key || !(all.is_empty() || cells.len() == all.width) {
                 return Err(de::Error::invalid_value(de::Unexpected::Seq, &self));
@@ -199,7 +201,7 @@ mod tests {
             sought in vec("[ é\"]{0,2}", 2),
             kept in 0..14_usize,
         ) {
-            let cell = |amount: Option<i64>| -> Cell { amount.map(|amount| (7, amount.into())) };
+            let cell = |amount: Option<i64>| -> BucketAggregate { amount.map(|amount| (7, amount.into())) };
             let pair = |(key, all): (_, Vec<_>)| (key, Vec::from_iter(all.into_iter().map(cell)));
             let mut pairs: Vec<(GroupKey, _)> = amounts.into_iter().map(pair).collect();
             let joined = pairs.iter().map(|(key, cells)| (key.join("\0"), cells));

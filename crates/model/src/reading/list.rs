@@ -43,7 +43,7 @@ impl Order {
 
 /// A list entry: a version of a reading, reduced to the meters in which it counts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry {
+pub struct ListEntry {
     /// The hash of the reading's id.
     pub hash: ItemHash,
     /// The reading's id, if the store has its text.
@@ -52,7 +52,7 @@ pub struct Entry {
     pub version: Version,
 }
 
-impl Entry {
+impl ListEntry {
     /// The entry's sort key.
     pub fn key(&self) -> EntryKey {
         EntryKey {
@@ -148,7 +148,7 @@ impl ListOf {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryPage {
     /// The entries, in order.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<ListEntry>,
     /// The key up to which the page is complete; `None` on the last page.
     pub end: Option<EntryKey>,
 }
@@ -183,7 +183,7 @@ impl EntryPage {
     pub fn truncate(&mut self, limit: usize) {
         if self.entries.len() > limit {
             self.entries.truncate(limit);
-            self.end = self.entries.last().map(Entry::key);
+            self.end = self.entries.last().map(ListEntry::key);
         }
     }
 }

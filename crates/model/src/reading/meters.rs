@@ -39,7 +39,7 @@ pub enum Aggregate {
 
 /// The aggregate of a bucket, as `(time, value)`. The time is in Unix milliseconds for
 /// [`Aggregate::Latest`], and 0 otherwise.
-pub type Cell = Option<(u64, Decimal)>;
+pub type BucketAggregate = Option<(u64, Decimal)>;
 
 impl Aggregate {
     /// All aggregates.
@@ -64,7 +64,7 @@ impl Aggregate {
 
     /// Merges two cells.
     #[inline]
-    pub fn merge(self, one: Cell, other: Cell) -> Cell {
+    pub fn merge(self, one: BucketAggregate, other: BucketAggregate) -> BucketAggregate {
         match (one, other) {
             (Some((_, one)), Some((_, other))) if self == Self::Digest => {
                 Some((0, Digest::from(one + other).into()))
@@ -77,7 +77,7 @@ impl Aggregate {
     /// The total of `cells`; `None` for the maximum or the latest of no values. Distinct counts do
     /// not add up, so their total is taken from an extra cell after the buckets.
     #[inline]
-    pub fn value(self, cells: &[Cell]) -> Option<Decimal> {
+    pub fn value(self, cells: &[BucketAggregate]) -> Option<Decimal> {
         if self == Self::Distinct {
             return Some(cells.last().copied().flatten().unwrap_or_default().1);
         }
@@ -86,7 +86,7 @@ impl Aggregate {
             .or(self.adds().then_some(Decimal::ZERO))
     }
 
-    pub(super) fn add_to(self, cells: &mut [Cell], others: &[Cell]) {
+    pub(super) fn add_to(self, cells: &mut [BucketAggregate], others: &[BucketAggregate]) {
         for (cell, other) in cells.iter_mut().zip(others) {
             *cell = self.merge(*cell, *other);
         }

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::distinct::{DISTINCT_BATCH_MAX, DISTINCT_PAIRS_MAX, Member, ValueSet};
+use super::distinct::{DISTINCT_BATCH_MAX, DISTINCT_PAIRS_MAX, DistinctMember, ValueSet};
 use super::group_cells::{GroupCells, split_group_key};
-use super::meters::{Aggregate, Cell, GroupKey, MeterPageQuery, PageEnd};
+use super::meters::{Aggregate, BucketAggregate, GroupKey, MeterPageQuery, PageEnd};
 use crate::{Decimal, TenantName};
 
 /// The buckets of a tenant, and some of its groups.
@@ -17,7 +17,7 @@ use crate::{Decimal, TenantName};
 pub struct TenantCells {
     /// The buckets over all the tenant's readings that pass the filter, including groups that are
     /// not on this page.
-    pub buckets: Vec<Cell>,
+    pub buckets: Vec<BucketAggregate>,
     /// The groups that have a reading in the period, ascending.
     pub groups: GroupCells,
     /// For a distinct count, the values. The cells are then valid only after
@@ -39,13 +39,13 @@ pub enum Fit {
 
 impl TenantCells {
     /// Adds values, and drops the last groups as needed to stay within `members_max`.
-    pub fn add_values(&mut self, members: &[Member], members_max: usize) -> Fit {
+    pub fn add_values(&mut self, members: &[DistinctMember], members_max: usize) -> Fit {
         self.add_regrouped(members, Some, members_max)
     }
 
     fn add_regrouped(
         &mut self,
-        members: &[Member],
+        members: &[DistinctMember],
         new_index: impl Fn(usize) -> Option<usize>,
         members_max: usize,
     ) -> Fit {

@@ -57,7 +57,7 @@ fn outcomes<P: ElementParser>(
     parser: impl Fn() -> P,
 ) -> Vec<(Result<Items, ParseError>, usize)> {
     let mut outcomes = Vec::new();
-    for format in [Format::Json, Format::Ndjson] {
+    for format in [BodyFormat::Json, BodyFormat::Ndjson] {
         for (leaves_out, items_max) in [(false, 100), (true, 100), (false, 2)] {
             let mut asked = 0;
             let mut room = |bytes| {
@@ -103,7 +103,7 @@ const USUAL: &str = r#"[{"id":"a-rather-long-é","tenant":"t","time":"2025-05-01
 fn usual_bodies_need_no_general_reader() {
     let taken = |body| {
         let rules = Invalid::RefusesAll.into();
-        let spec = BodySpec::new(PostKind::Events, Encoding::Plain(Format::Json), 9);
+        let spec = BodySpec::new(PostKind::Events, Encoding::Plain(BodyFormat::Json), 9);
         read_plain_body(
             body,
             &mut Collector::new(EventParser::new(NOW), &spec, rules),

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use super::{ReadingFields, ReadingParser, ReadingRules};
 use crate::faults::{Faults, ItemLocation};
-use crate::json::{Written, field};
+use crate::json::{WrittenField, field};
 use crate::{FieldNames, Findings, Invalid, Mapping, ParseError, Rules};
 use headcount_model::{ErasedTenants, TenantName, Version};
 
@@ -52,9 +52,9 @@ impl EmbeddedReading<'_> {
         let fields = ReadingFields {
             tenant: field(self.tenant),
             id: field(self.id),
-            time: Written::Once(self.time.get()),
-            values: Written::Once(self.values.get()),
-            dimensions: dimensions.map_or(Written::Missing, Written::Once),
+            time: WrittenField::Once(self.time.get()),
+            values: WrittenField::Once(self.values.get()),
+            dimensions: dimensions.map_or(WrittenField::Missing, WrittenField::Once),
             ..ReadingFields::default()
         };
         let rules = ReadingRules {

@@ -9,22 +9,22 @@ use smallvec::SmallVec;
 use super::ReadingFields;
 use crate::Mapping;
 use crate::faults::{Faults, ItemLocation, REPEATED, UNPAIRED, shortened};
-use crate::json::{Field, Written, each_member, field_of_json};
-use crate::plain::{Member, plain_text};
+use crate::json::{Field, WrittenField, each_member, field_of_json};
+use crate::plain::{PlainField, plain_text};
 use headcount_model::{
     Amount, DIMENSION_BYTES_MAX, DIMENSIONS_MAX, Decimal, STORED_DIMENSIONS_MAX, VALUES_MAX,
     check_dimension, check_meter_name,
 };
 
 /// Values or dimensions with their names.
-pub(super) type Named<'a, T> = SmallVec<(Cow<'a, str>, T), DIMENSIONS_MAX>;
+pub(super) type NamedMembers<'a, T> = SmallVec<(Cow<'a, str>, T), DIMENSIONS_MAX>;
 
 /// The JSON of a field, unless it is absent or null.
-pub(super) fn present(field: Written<'_>) -> Option<Result<&str, &'static str>> {
+pub(super) fn present(field: WrittenField<'_>) -> Option<Result<&str, &'static str>> {
     match field {
-        Written::Missing | Written::Once("null") => None,
-        Written::Once(json) => Some(Ok(json)),
-        Written::Repeated => Some(Err(REPEATED)),
+        WrittenField::Missing | WrittenField::Once("null") => None,
+        WrittenField::Once(json) => Some(Ok(json)),
+        WrittenField::Repeated => Some(Err(REPEATED)),
     }
 }
 
@@ -76,13 +76,13 @@ fn other_dimension(json: &str) -> Parsed<Cow<'_, str>> {
 }
 
 /// Reads values or dimensions, and adds their errors.
-pub(super) struct Members<'m, 'f> {
+pub(super) struct MembersReader<'m, 'f> {
     pub(super) place: ItemLocation,
     pub(super) faults: &'m mut Faults<'f>,
     pub(super) is_valid: bool,
 }
 
-impl Members<'_, '_> {
+impl MembersReader<'_, '_> {
     fn refuse(&mut self, path: &[&str], why: &str) {
         self.is_valid = false;
         self.faults.of_reading(self.place, path, &why);
@@ -93,8 +93,8 @@ impl Members<'_, '_> {
         &mut self,
         mapping: &'a Mapping,
         fields: &ReadingFields<'a>,
-        amounts: &mut Named<'a, Amount<'a>>,
-        texts: &mut Named<'a, Cow<'a, str>>,
+        amounts: &mut NamedMembers<'a, Amount<'a>>,
+        texts: &mut NamedMembers<'a, Cow<'a, str>>,
     ) {
         let values = &mapping.values;
         let scanned = &fields.scanned;
@@ -105,7 +105,8 @@ impl Members<'_, '_> {
         } else {
             self.of_paths(values, of_values, amount, amounts);
         }
-        let is_object = !matches!(fields.dimensions, Written::Once(json) if !json.starts_with('{'));
+        let is_object =
+            !matches!(fields.dimensions, WrittenField::Once(json) if !json.starts_with('{'));
         match &mapping.dimensions {
             Some(paths) => self.of_paths(paths, of_dimensions, dimension, texts),
             // In arbitrary JSON, the name may stand for a size, as in `"dimensions":1536`.
@@ -129,9 +130,9 @@ impl Members<'_, '_> {
     fn of_object<'a, T>(
         &mut self,
         (field, most): (&str, usize),
-        (object, scanned): (Written<'a>, &[Member<'a>]),
+        (object, scanned): (WrittenField<'a>, &[PlainField<'a>]),
         read: impl Fn(&'a str) -> Parsed<T>,
-        all: &mut Named<'a, T>,
+        all: &mut NamedMembers<'a, T>,
     ) {
         let mut error = None;
         let mut take = |name: Cow<'a, str>, json: &'a str| {
@@ -165,9 +166,9 @@ impl Members<'_, '_> {
     fn of_paths<'a, T>(
         &mut self,
         paths: &'a [(String, String)],
-        found: &[Written<'a>],
+        found: &[WrittenField<'a>],
         read: impl Fn(&'a str) -> Parsed<T>,
-        all: &mut Named<'a, T>,
+        all: &mut NamedMembers<'a, T>,
     ) {
         for ((name, path), json) in paths.iter().zip(found) {
             let named = check_meter_name(name).map_err(|why| why.to_string());

@@ -17,7 +17,7 @@ use settled_epochs::SettledEpochs;
 
 /// The result of checking a delivered batch against a position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum BatchVerdict {
     /// The batch is not applied yet.
     New,
     /// The batch was applied before: it is a redelivery, or comes from a clone that is behind. Only
@@ -39,13 +39,13 @@ pub struct EpochPosition {
 
 impl EpochPosition {
     /// Checks a delivered batch of this epoch by its sequence and checksum.
-    pub fn judge(&self, sequence: Sequence, checksum: u32) -> Verdict {
+    pub fn judge(&self, sequence: Sequence, checksum: u32) -> BatchVerdict {
         if !self.sequences.contains(sequence) {
-            Verdict::New
+            BatchVerdict::New
         } else if sequence == self.sequences.last() && checksum != self.last_checksum {
-            Verdict::Fork
+            BatchVerdict::Fork
         } else {
-            Verdict::Applied
+            BatchVerdict::Applied
         }
     }
 }
@@ -66,9 +66,9 @@ pub struct Position {
 
 impl Position {
     /// Checks a delivered batch by its id and checksum.
-    pub fn judge(&self, id: BatchId, checksum: u32) -> Verdict {
+    pub fn judge(&self, id: BatchId, checksum: u32) -> BatchVerdict {
         let part = self.get(id.epoch);
-        part.map_or(Verdict::New, |part| part.judge(id.sequence, checksum))
+        part.map_or(BatchVerdict::New, |part| part.judge(id.sequence, checksum))
     }
 
     /// Records a batch as applied.
@@ -242,18 +242,18 @@ mod tests {
     #[test]
     fn redelivery_is_applied_and_other_content_is_a_fork() {
         let mut position = Position::default();
-        assert_eq!(position.judge(id(1, 1), 10), Verdict::New);
+        assert_eq!(position.judge(id(1, 1), 10), BatchVerdict::New);
         position.record(id(1, 1), 10);
         position.record(id(1, 3), 30);
-        assert_eq!(position.judge(id(1, 1), 10), Verdict::Applied);
-        assert_eq!(position.judge(id(1, 3), 30), Verdict::Applied);
-        assert_eq!(position.judge(id(1, 3), 31), Verdict::Fork);
-        assert_eq!(position.judge(id(1, 2), 20), Verdict::New);
-        assert_eq!(position.judge(id(2, 1), 10), Verdict::New);
+        assert_eq!(position.judge(id(1, 1), 10), BatchVerdict::Applied);
+        assert_eq!(position.judge(id(1, 3), 30), BatchVerdict::Applied);
+        assert_eq!(position.judge(id(1, 3), 31), BatchVerdict::Fork);
+        assert_eq!(position.judge(id(1, 2), 20), BatchVerdict::New);
+        assert_eq!(position.judge(id(2, 1), 10), BatchVerdict::New);
         position.record(id(1, 2), 20);
         assert_eq!(
             position.judge(id(1, 3), 30),
-            Verdict::Applied,
+            BatchVerdict::Applied,
             "the last checksum stays the last's"
         );
     }
@@ -299,7 +299,7 @@ mod tests {
                 let sequence = if low { 1 + offset } else { Sequence::MAX - offset };
                 let id = id(epoch, sequence);
                 let is_new = sequence <= SEQUENCE_MAX && model.insert((epoch, sequence));
-                prop_assert!(!is_new || whole.judge(id, 7) == Verdict::New);
+                prop_assert!(!is_new || whole.judge(id, 7) == BatchVerdict::New);
                 whole.record(id, 7);
                 parts[usize::from(part)].record(id, 7);
             }

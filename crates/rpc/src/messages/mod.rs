@@ -8,7 +8,7 @@
 //! | `POST /counts` | [`CountsGroup`] | [`CountsAnswers`] |
 //! | `POST /node/counts` | [`NodeCountsGroup`] | [`CountsAnswers`] |
 //! | `POST` at another query's [`PATH`] | [`Request`] | [`Answer`], or [`Expired`] |
-//! | `POST` at the path of its [`GROUPING`] | [`ReadGroup`] | [`ReadGroup`] of [`Outcome`] |
+//! | `POST` at the path of its [`GROUPING`] | [`ReadGroup`] | [`ReadGroup`] of [`QueryOutcome`] |
 //! | `POST /erasure` | [`ErasureRequest`](super::ErasureRequest) | `ErasureReply` |
 //! | `GET /status` | | [`Status`](super::Status) |
 //! | `GET /growth` | | [`Growth`](headcount_model::Growth) |
@@ -44,8 +44,8 @@ pub use group::{CountsAnswers, CountsGroup};
 pub use headcount_model::LimitMeasure;
 pub use loss::{Loss, LossPlan, LossReceipt, LossRequest, NotLost};
 pub use node_group::NodeCountsGroup;
-pub use read_group::{GroupPart, GroupedQuery, Outcome, ReadGroup};
-pub use spend::{ForwardedLimit, ForwardedSpend, SpendAnswer, SpendDecision, Verdict};
+pub use read_group::{GroupPart, GroupedQuery, QueryOutcome, ReadGroup};
+pub use spend::{ForwardedLimit, ForwardedSpend, SpendAnswer, SpendDecision, SpendVerdict};
 
 use std::time::Duration;
 

@@ -13,7 +13,7 @@ use crate::{Answer, Coverage, QueryError, ReadRequirement};
 use headcount_model::Horizon;
 use headcount_replication::CounterName;
 
-/// A JSON array of [`GroupedQuery`] in a request, and of [`Outcome`] in the response, in the same
+/// A JSON array of [`GroupedQuery`] in a request, and of [`QueryOutcome`] in the response, in the same
 /// order:
 ///
 /// ```json
@@ -77,7 +77,7 @@ pub struct GroupedQuery<'a, Q: Clone> {
 /// The result of one query of a [`ReadGroup`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome<V> {
+pub enum QueryOutcome<V> {
     /// An [`Answer`].
     Answer {
         /// What the answer includes.
@@ -97,7 +97,7 @@ pub enum Outcome<V> {
     Unreachable(String),
 }
 
-impl<V> From<Result<Answer<V>, QueryError>> for Outcome<V> {
+impl<V> From<Result<Answer<V>, QueryError>> for QueryOutcome<V> {
     fn from(result: Result<Answer<V>, QueryError>) -> Self {
         match result {
             Ok(Answer { coverage, value }) => Self::Answer {
@@ -113,18 +113,18 @@ impl<V> From<Result<Answer<V>, QueryError>> for Outcome<V> {
     }
 }
 
-impl<V> From<Outcome<V>> for Result<Answer<V>, QueryError> {
-    fn from(outcome: Outcome<V>) -> Self {
+impl<V> From<QueryOutcome<V>> for Result<Answer<V>, QueryError> {
+    fn from(outcome: QueryOutcome<V>) -> Self {
         match outcome {
-            Outcome::Answer { cover, value } => Ok(Answer {
+            QueryOutcome::Answer { cover, value } => Ok(Answer {
                 coverage: cover,
                 value,
             }),
-            Outcome::Busy => Err(QueryError::Busy),
-            Outcome::Expired(horizon) => Err(QueryError::Expired(horizon)),
-            Outcome::Store(detail) => Err(QueryError::Store(detail)),
-            Outcome::Unknown => Err(QueryError::Unknown),
-            Outcome::Unreachable(detail) => Err(QueryError::Unreachable(detail)),
+            QueryOutcome::Busy => Err(QueryError::Busy),
+            QueryOutcome::Expired(horizon) => Err(QueryError::Expired(horizon)),
+            QueryOutcome::Store(detail) => Err(QueryError::Store(detail)),
+            QueryOutcome::Unknown => Err(QueryError::Unknown),
+            QueryOutcome::Unreachable(detail) => Err(QueryError::Unreachable(detail)),
         }
     }
 }
@@ -187,10 +187,10 @@ mod tests {
         fn outcomes_survive_the_round_trip(
             all in prop::collection::vec(prop::option::of(results()), 0..9),
         ) {
-            let encode = |result| GroupPart::new(&Outcome::<u64>::from(result));
+            let encode = |result| GroupPart::new(&QueryOutcome::<u64>::from(result));
             let parts = all.iter().map(|one| one.clone().map_or_else(GroupPart::deferred, encode));
             let decoded = sent(parts).into_iter().map(|part| {
-                let outcome = || Outcome::<u64>::decode(part.bytes()).expect("valid");
+                let outcome = || QueryOutcome::<u64>::decode(part.bytes()).expect("valid");
                 (!part.is_deferred()).then(|| Result::from(outcome()))
             });
             prop_assert_eq!(decoded.collect::<Vec<_>>(), all);

@@ -69,7 +69,7 @@ pub struct ForwardedLimit {
 /// What became of a spend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Verdict {
+pub enum SpendVerdict {
     /// The reading fits its limits, and is stored.
     Admitted,
     /// The reading counts already.
@@ -84,7 +84,7 @@ pub enum Verdict {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpendDecision {
     /// What became of the spend.
-    pub verdict: Verdict,
+    pub verdict: SpendVerdict,
     /// For each limit, the total and whether the limit refused the spend.
     pub limits: Vec<(Decimal, bool)>,
     /// The encoded token of the reading.

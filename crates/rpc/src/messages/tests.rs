@@ -10,9 +10,9 @@ use proptest::prelude::*;
 use super::*;
 use crate::{
     AllEpochs, Answer, Contains, ContainsQuery, Counts, CountsQuery, Coverage, ListQuery, Listing,
-    Query, QueryError, ReadRequirement, Revision, Scanned, Status, TenantRange, UsageQuery,
+    Query, QueryError, ReadRequirement, Revision, ScannedUsage, Status, TenantRange, UsageQuery,
 };
-use headcount_model::{ItemHash, Measure, Period, Quarter, TenantName, Usage, UsageKind};
+use headcount_model::{ItemHash, Period, Quarter, TenantName, Usage, UsageKind, UsageMeasure};
 use headcount_replication::{BatchId, Epoch, LossId, Requirement, SEQUENCE_MAX, Sequences};
 
 fn tenant() -> impl Strategy<Value = TenantName> {
@@ -88,7 +88,7 @@ fn counts() -> impl Strategy<Value = Result<Answer<Counts>, QueryError>> {
 
 fn usage_query() -> impl Strategy<Value = UsageQuery> {
     let boundaries = prop::collection::vec(0..=Quarter::LAST.number(), 2..6);
-    let measure = prop_oneof![Just(Measure::Distinct), Just(Measure::New)];
+    let measure = prop_oneof![Just(UsageMeasure::Distinct), Just(UsageMeasure::New)];
     let tenants = prop::collection::btree_set(tenant(), 0..4);
     let key = prop::option::of("[a-z]{1,8}");
     let rolling =
@@ -223,11 +223,11 @@ proptest! {
         let answer = |value| Answer { coverage: coverage.clone(), value };
         let of = |tenants, buckets| {
             let usage = Usage { total, buckets: vec![count; buckets], sightings };
-            answer(Scanned::Usage(vec![usage; tenants]))
+            answer(ScannedUsage::Usage(vec![usage; tenants]))
         };
         let tenants = query.tenants().len();
         let buckets = query.shape().counts(query.period());
-        let refusal = answer(Scanned::TooLarge { sightings, sightings_max: total });
+        let refusal = answer(ScannedUsage::TooLarge { sightings, sightings_max: total });
         for right in [of(tenants, buckets), refusal] {
             prop_assert!(query.fits(&right.value));
             prop_assert_eq!(there_and_back(&right), right);
@@ -254,7 +254,7 @@ proptest! {
             let _ = Answer::<Contains>::decode(bytes);
             let _ = Answer::<Listing>::decode(bytes);
             let _ = Request::<UsageQuery>::decode(bytes);
-            let _ = Answer::<Scanned>::decode(bytes);
+            let _ = Answer::<ScannedUsage>::decode(bytes);
             let _ = Status::decode(bytes);
             let _ = LossPlan::decode(bytes);
             let _ = LossRequest::decode(bytes);

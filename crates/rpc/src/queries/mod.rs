@@ -15,7 +15,7 @@ pub use counts::{Counts, CountsQuery};
 pub use items::ItemsQuery;
 pub use list::{ListQuery, Listing};
 pub use meters::MeterQuery;
-pub use usage::{Scanned, UsageQuery};
+pub use usage::{ScannedUsage, UsageQuery};
 
 use futures_util::future::BoxFuture;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::query::{Query, SCAN_TIME_MAX, Share};
-use headcount_model::{Measure, Period, TenantName, Usage, UsageKind};
+use headcount_model::{Period, TenantName, Usage, UsageKind, UsageMeasure};
 
 /// Maximum number of buckets of all tenants of one query for usage.
 const USAGE_CELLS_MAX: usize = 100_000;
@@ -22,7 +22,7 @@ const USAGE_TENANTS_MAX: usize = 1_000;
 pub struct UsageQuery {
     tenants: Vec<TenantName>,
     period: Period,
-    measure: Measure,
+    measure: UsageMeasure,
     #[serde(skip_serializing_if = "is_plain")]
     shape: UsageKind,
     /// The name of the API key that asks.
@@ -38,7 +38,7 @@ fn is_plain(shape: &UsageKind) -> bool {
 struct Unchecked {
     tenants: Vec<TenantName>,
     period: Period,
-    measure: Measure,
+    measure: UsageMeasure,
     #[serde(default)]
     shape: UsageKind,
     #[serde(default)]
@@ -58,7 +58,7 @@ impl TryFrom<Unchecked> for UsageQuery {
 
 impl UsageQuery {
     /// Makes a query; `None` unless `tenants` ascend and are at most [`Self::tenants_max`].
-    pub fn new(tenants: Vec<TenantName>, period: Period, measure: Measure) -> Option<Self> {
+    pub fn new(tenants: Vec<TenantName>, period: Period, measure: UsageMeasure) -> Option<Self> {
         let ascend = tenants.is_sorted_by(|one, next| one < next);
         (ascend && tenants.len() <= Self::tenants_max(&period)).then_some(Self {
             tenants,
@@ -70,7 +70,7 @@ impl UsageQuery {
     }
 
     /// The query for one tenant.
-    pub fn of(tenant: TenantName, period: Period, measure: Measure) -> Self {
+    pub fn of(tenant: TenantName, period: Period, measure: UsageMeasure) -> Self {
         Self {
             tenants: vec![tenant],
             period,
@@ -107,8 +107,8 @@ impl UsageQuery {
     }
 
     /// The answer of a counter without sightings.
-    fn nothing(&self) -> Scanned {
-        Scanned::Usage(vec![
+    fn nothing(&self) -> ScannedUsage {
+        ScannedUsage::Usage(vec![
             Usage::none_in(&self.period, self.shape);
             self.tenants.len()
         ])
@@ -125,7 +125,7 @@ impl UsageQuery {
     }
 
     /// Which ids the buckets count.
-    pub fn measure(&self) -> Measure {
+    pub fn measure(&self) -> UsageMeasure {
         self.measure
     }
 
@@ -138,7 +138,7 @@ impl UsageQuery {
 /// What a counter answers about usage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Scanned {
+pub enum ScannedUsage {
     /// The usage of each requested tenant, in order.
     Usage(Vec<Usage>),
     /// The query would exceed the scan limit.
@@ -151,13 +151,13 @@ pub enum Scanned {
 }
 
 impl Query for UsageQuery {
-    type Value = Scanned;
+    type Value = ScannedUsage;
 
     const PATH: &'static str = "/internal/v1/usage";
     const WORK_TIME_MAX: Duration = SCAN_TIME_MAX;
 
-    fn fits(&self, scanned: &Scanned) -> bool {
-        let Scanned::Usage(each) = scanned else {
+    fn fits(&self, scanned: &ScannedUsage) -> bool {
+        let ScannedUsage::Usage(each) = scanned else {
             return true;
         };
         let is_whole = |usage: &Usage| usage.buckets.len() == self.shape.counts(&self.period);
@@ -165,31 +165,35 @@ impl Query for UsageQuery {
     }
 
     /// Picks one answer as a whole: per-bucket maxima might not match any real set of events.
-    fn combine(&self, chosen: Vec<Scanned>, _: &[Scanned]) -> Scanned {
-        let sightings = |scanned: &Scanned| match scanned {
-            Scanned::Usage(each) => each.iter().map(|usage| usage.sightings).sum(),
-            Scanned::TooLarge { sightings, .. } => *sightings,
+    fn combine(&self, chosen: Vec<ScannedUsage>, _: &[ScannedUsage]) -> ScannedUsage {
+        let sightings = |scanned: &ScannedUsage| match scanned {
+            ScannedUsage::Usage(each) => each.iter().map(|usage| usage.sightings).sum(),
+            ScannedUsage::TooLarge { sightings, .. } => *sightings,
         };
         let fullest = chosen.into_iter().max_by_key(sightings);
         fullest.unwrap_or_else(|| self.nothing())
     }
 
-    fn counts_any(&self, scanned: &Scanned, is_selected: impl Fn(&TenantName) -> bool) -> bool {
-        let Scanned::Usage(each) = scanned else {
+    fn counts_any(
+        &self,
+        scanned: &ScannedUsage,
+        is_selected: impl Fn(&TenantName) -> bool,
+    ) -> bool {
+        let ScannedUsage::Usage(each) = scanned else {
             return false;
         };
         let mut each = self.tenants().iter().zip(each);
         each.any(|(tenant, usage)| usage.total > 0 && is_selected(tenant))
     }
 
-    fn sum(&self, answers: Vec<Scanned>) -> Scanned {
+    fn sum(&self, answers: Vec<ScannedUsage>) -> ScannedUsage {
         let add = |sum, part| match (sum, part) {
-            (Scanned::Usage(mut sums), Scanned::Usage(each)) => {
+            (ScannedUsage::Usage(mut sums), ScannedUsage::Usage(each)) => {
                 let both = sums.iter_mut().zip(&each);
                 both.for_each(|(sum, usage)| sum.add(usage));
-                Scanned::Usage(sums)
+                ScannedUsage::Usage(sums)
             }
-            (refused @ Scanned::TooLarge { .. }, _) | (_, refused) => refused,
+            (refused @ ScannedUsage::TooLarge { .. }, _) | (_, refused) => refused,
         };
         answers.into_iter().fold(self.nothing(), add)
     }

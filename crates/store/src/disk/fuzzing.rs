@@ -17,8 +17,9 @@ use crate::usage::UsageOf;
 use crate::verify::recount;
 use crate::{Store, StoreError, StoreReader};
 use headcount_model::{
-    Aggregate, DistinctOf, GroupName, ItemHash, ListOf, Measure, MeterPageQuery, MeterQuestion,
-    Order, Partitioning, Period, Quarter, Subset, TenantItems, TenantSpan, UsageKind, Version,
+    Aggregate, DistinctOf, GroupName, ItemHash, ListOf, MeterPageQuery, MeterQuestion, Order,
+    Partitioning, Period, Quarter, Subset, TenantItems, TenantSpan, UsageKind, UsageMeasure,
+    Version,
 };
 use headcount_replication::{Generation, KeptGeneration, Position};
 
@@ -299,10 +300,10 @@ fn date_and_scan(store: &mut DiskStore) -> Result<(), StoreError> {
     };
     let reader = store.reader();
     read_meter(&reader, &period)?;
-    let plain = Measure::ALL
+    let plain = UsageMeasure::ALL
         .iter()
         .map(|&measure| (measure, UsageKind::Plain));
-    let mut all = plain.chain([(Measure::Distinct, UsageKind::Cohorts)]);
+    let mut all = plain.chain([(UsageMeasure::Distinct, UsageKind::Cohorts)]);
     all.try_for_each(|(measure, shape)| {
         let tenants = tenants.clone();
         let period = period.clone();

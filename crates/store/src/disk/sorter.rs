@@ -22,7 +22,7 @@ use crate::fs::vfs::{DiskFile, Files, SYNC_BYTES, TEMPORARY};
 use crate::util::hash::random;
 use headcount_model::ItemHash;
 
-pub(crate) const RECORD_BYTES: usize = size_of::<Record>();
+pub(crate) const RECORD_BYTES: usize = size_of::<NumberedHash>();
 /// The most records that are written, or passed on, at once.
 const RECORDS_AT_ONCE: usize = 1 << 12;
 /// The fewest records that are read from a chunk at once.
@@ -30,9 +30,9 @@ const READ_RECORDS_MIN: usize = 16;
 
 /// A hash with a number. Records sort by their hash, then by their number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Record(u128);
+pub(crate) struct NumberedHash(u128);
 
-impl Record {
+impl NumberedHash {
     #[inline]
     pub(crate) fn hash(self) -> ItemHash {
         hash_of(self.0 >> u32::BITS)
@@ -136,10 +136,10 @@ impl ScratchFile {
 }
 
 /// See the module documentation.
-pub(crate) struct Sorter {
+pub(crate) struct HashSorter {
     scratch: Scratch,
     records_max: usize,
-    records: Vec<Record>,
+    records: Vec<NumberedHash>,
     file: Option<ScratchFile>,
     /// The positions of each chunk's records in the file.
     chunks: Vec<Range<u64>>,
@@ -157,7 +157,11 @@ struct Unmerged {
 
 impl Unmerged {
     #[inline]
-    fn next(&mut self, file: &ScratchFile, at_once: usize) -> Result<Option<Record>, StoreError> {
+    fn next(
+        &mut self,
+        file: &ScratchFile,
+        at_once: usize,
+    ) -> Result<Option<NumberedHash>, StoreError> {
         if self.at == self.bytes.len() {
             let count = (self.in_file.end - self.in_file.start).min(at_once as u64);
             self.bytes.resize(count as usize * RECORD_BYTES, 0);
@@ -166,11 +170,11 @@ impl Unmerged {
         }
         let record = self.bytes[self.at..].first_chunk();
         self.at += record.map_or(0, |_| RECORD_BYTES);
-        Ok(record.map(|bytes| Record(u128::from_le_bytes(*bytes))))
+        Ok(record.map(|bytes| NumberedHash(u128::from_le_bytes(*bytes))))
     }
 }
 
-impl Sorter {
+impl HashSorter {
     /// Makes a sorter that keeps `records_max` records in memory.
     pub(crate) fn new(scratch: Scratch, records_max: usize) -> Self {
         Self {
@@ -199,7 +203,7 @@ impl Sorter {
                 self.spill()?;
             }
             self.records
-                .push(Record(number(hash) << u32::BITS | u128::from(tag)));
+                .push(NumberedHash(number(hash) << u32::BITS | u128::from(tag)));
         }
         Ok(())
     }
@@ -236,7 +240,7 @@ impl Sorter {
     /// record may come several times. The sorter is empty afterwards.
     pub(crate) fn drain(
         &mut self,
-        mut take: impl FnMut(&[Record]) -> Result<bool, StoreError>,
+        mut take: impl FnMut(&[NumberedHash]) -> Result<bool, StoreError>,
     ) -> Result<(), StoreError> {
         if self.chunks.is_empty() {
             self.records.sort_unstable();
@@ -266,7 +270,7 @@ fn merge(
     chunks: Vec<Range<u64>>,
     at_once: usize,
     mut sum: u128,
-    mut take: impl FnMut(&[Record]) -> Result<bool, StoreError>,
+    mut take: impl FnMut(&[NumberedHash]) -> Result<bool, StoreError>,
 ) -> Result<(), StoreError> {
     let unmerged = |in_file| Unmerged {
         in_file,
@@ -322,7 +326,7 @@ mod tests {
             records_max in 1..200_usize,
         ) {
             let files: Arc<dyn Files> = Arc::new(SimFiles::new());
-            let mut sorter = Sorter::new(Scratch::new(Arc::clone(&files), 0), records_max);
+            let mut sorter = HashSorter::new(Scratch::new(Arc::clone(&files), 0), records_max);
             for round in rounds {
                 let records = round.iter().map(|(byte, tag)| (ItemHash([*byte; _]), *tag));
                 for (hash, tag) in records.clone() {

@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::StoreError;
-use crate::util::bytes::{Cursor, Format};
+use crate::util::bytes::{ByteCursor, FileSignature};
 
 /// Number of bytes between two syncs. Small syncs prevent the sync of a commit from waiting for the
 /// sync of a whole file.
@@ -349,8 +349,12 @@ impl DiskFile {
     }
 
     /// Checks how the file starts, given its first bytes or all of them.
-    pub(crate) fn check_start(&self, format: &Format, bytes: &[u8]) -> Result<(), StoreError> {
-        let mut cursor = Cursor::new(bytes);
+    pub(crate) fn check_start(
+        &self,
+        format: &FileSignature,
+        bytes: &[u8],
+    ) -> Result<(), StoreError> {
+        let mut cursor = ByteCursor::new(bytes);
         if cursor.take(format.magic.len()) != Some(format.magic) {
             return Err(self.damaged(0, format!("not {}: wrong magic bytes", format.what)));
         }
@@ -365,10 +369,10 @@ impl DiskFile {
         }
     }
 
-    /// Checks the header of a file with a number; see [`Format::numbered_head`].
+    /// Checks the header of a file with a number; see [`FileSignature::numbered_head`].
     pub(crate) fn check_numbered_head(
         &self,
-        format: &Format,
+        format: &FileSignature,
         number: u64,
     ) -> Result<(), StoreError> {
         let expected = format.numbered_head(number);
@@ -384,7 +388,7 @@ impl DiskFile {
     /// Reads a small file, which `decode` decodes as a whole. A longer one is reported as damaged.
     pub(crate) fn read_small<T>(
         &self,
-        format: &Format,
+        format: &FileSignature,
         bytes_max: u64,
         decode: impl FnOnce(&[u8]) -> Option<T>,
     ) -> Result<T, StoreError> {

@@ -10,7 +10,7 @@
 use super::distinct::DistinctNames;
 use super::frames::{FORMAT, FrameReader, FrameWriter};
 use crate::fs::vfs::Files;
-use crate::util::bytes::{Cursor, layout};
+use crate::util::bytes::{ByteCursor, layout};
 use crate::{CommittedState, StoreError};
 use headcount_model::SolePartition;
 use headcount_replication::{Epoch, EpochPosition, Position, SEQUENCE_MAX, Sequences};
@@ -114,7 +114,7 @@ pub(crate) fn read(
     let mut tenants = Vec::new();
     let mut position = Position::default();
     while frames.load()? {
-        let mut cursor = Cursor::new(&frames.frame);
+        let mut cursor = ByteCursor::new(&frames.frame);
         while cursor.remaining() > 0 {
             let read = if tenants.len() < head.tenants as usize {
                 cursor.u64().map(|tenant| tenants.push(tenant))
@@ -142,21 +142,21 @@ pub(crate) fn read_head(
     commit: u64,
 ) -> Result<CheckpointHead, StoreError> {
     let found = frames.load()?;
-    CheckpointHead::decode(&mut Cursor::new(&frames.frame))
+    CheckpointHead::decode(&mut ByteCursor::new(&frames.frame))
         .filter(|_| frames.frame.len() == CheckpointHead::BYTES)
         .filter(|head| found && head.commit == commit && head.partitions == SolePartition::COUNT)
         .ok_or_else(|| frames.bad("the first frame does not match the manifest"))
 }
 
 /// Decodes the next epoch into `position`. Returns `None` if it is invalid.
-pub(crate) fn decode_epoch(cursor: &mut Cursor<'_>, position: &mut Position) -> Option<()> {
+pub(crate) fn decode_epoch(cursor: &mut ByteCursor<'_>, position: &mut Position) -> Option<()> {
     let (epoch, part) = next_epoch(cursor)?;
     position.set(epoch, part);
     Some(())
 }
 
 /// Decodes the next epoch. Returns `None` if it is invalid.
-pub(crate) fn next_epoch(cursor: &mut Cursor<'_>) -> Option<(Epoch, EpochPosition)> {
+pub(crate) fn next_epoch(cursor: &mut ByteCursor<'_>) -> Option<(Epoch, EpochPosition)> {
     let head = EpochHead::decode(cursor)?;
     SolePartition::try_from(head.partition).ok()?;
     let count = cursor.count(16)?;
@@ -198,7 +198,7 @@ mod tests {
                 bytes.extend_from_slice(&sequence.to_le_bytes());
             }
             let mut position = Position::default();
-            decode_epoch(&mut Cursor::new(&bytes), &mut position).expect("read");
+            decode_epoch(&mut ByteCursor::new(&bytes), &mut position).expect("read");
             let part = position.get(Epoch(1)).expect("known");
             assert_eq!(part.sequences.last(), kept);
         }

@@ -11,10 +11,10 @@ use super::checkpoint::next_epoch;
 use super::frames::FrameReader;
 use crate::StoreError;
 use crate::fs::vfs::Files;
-use crate::util::bytes::{Cursor, Format};
+use crate::util::bytes::{ByteCursor, FileSignature};
 use headcount_replication::Position;
 
-const FORMAT: Format = Format {
+const FORMAT: FileSignature = FileSignature {
     magic: b"HCEP",
     version: 1,
     what: "a file of epochs",
@@ -41,7 +41,7 @@ pub(crate) fn read(
     let mut count = 0;
     let mut last = None;
     while frames.load()? {
-        let mut cursor = Cursor::new(&frames.frame);
+        let mut cursor = ByteCursor::new(&frames.frame);
         while cursor.remaining() > 0 {
             let (epoch, part) = next_epoch(&mut cursor)
                 .filter(|(_, part)| part.sequences.beyond().is_empty())

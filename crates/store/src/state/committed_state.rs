@@ -13,7 +13,7 @@ use headcount_replication::{Epoch, EpochPosition, Position, Requirement};
 use super::distinct::DistinctNames;
 use super::key_totals::KeyTotals;
 use super::recent_epochs::RecentEpochs;
-use super::tenants::Tenants;
+use super::tenants::TenantTable;
 use crate::WriteBatch;
 
 /// Totals and position of one commit. Copies share most of it.
@@ -175,7 +175,7 @@ impl CommittedState {
 
     /// Applies one commit, whose groups must already be in `tenants`. The caller subtracts the
     /// keys hidden by new erasure marks from the totals.
-    pub(crate) fn apply(&mut self, staged: &WriteBatch, tenants: &Tenants) {
+    pub(crate) fn apply(&mut self, staged: &WriteBatch, tenants: &TenantTable) {
         self.commits += 1;
         self.tenants.add(staged.tenants());
         self.totals += staged.added_totals(tenants);

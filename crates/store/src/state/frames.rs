@@ -9,10 +9,10 @@
 
 use crate::StoreError;
 use crate::fs::vfs::{DiskFile, Files, SYNC_BYTES};
-use crate::util::bytes::{Cursor, Format, layout};
+use crate::util::bytes::{ByteCursor, FileSignature, layout};
 
 /// Version 2: tenants are in runs.
-pub(crate) const FORMAT: Format = Format {
+pub(crate) const FORMAT: FileSignature = FileSignature {
     magic: b"HCCP",
     version: 2,
     what: "a checkpoint",
@@ -42,7 +42,7 @@ impl FrameWriter {
         files: &dyn Files,
         name: &str,
         number: u64,
-        format: &Format,
+        format: &FileSignature,
     ) -> Result<Self, StoreError> {
         let file = files.create_file(name)?;
         file.write_at(&format.numbered_head(number), 0)?;
@@ -118,7 +118,7 @@ impl FrameReader {
         files: &dyn Files,
         name: &str,
         number: u64,
-        format: &Format,
+        format: &FileSignature,
     ) -> Result<Self, StoreError> {
         let file = files.open_file(name)?;
         let len = file.len()?;
@@ -147,7 +147,7 @@ impl FrameReader {
         }
         let mut head = [0; FrameHead::BYTES];
         self.file.read_at(&mut head, self.at)?;
-        let Some(head) = FrameHead::decode(&mut Cursor::new(&head)) else {
+        let Some(head) = FrameHead::decode(&mut ByteCursor::new(&head)) else {
             return Ok(false);
         };
         self.next = content_at + u64::from(head.content_bytes);

@@ -25,7 +25,7 @@ const INLINE_BYTES: usize = 23;
 pub struct TenantNumber(pub u32);
 
 /// See the module documentation.
-pub(crate) struct Tenants {
+pub(crate) struct TenantTable {
     names: Vec<GroupName>,
     /// Numbers by the hash of the name. A table with room for all tenants that a memtable can have
     /// would mostly be empty, and would not fit into the processor's caches.
@@ -44,7 +44,7 @@ pub(crate) fn long_name_bytes(name: &GroupName) -> usize {
     if length > INLINE_BYTES { length } else { 0 }
 }
 
-impl Tenants {
+impl TenantTable {
     /// Makes a table that holds `capacity` tenants before it grows.
     pub(crate) fn with_capacity(capacity: usize) -> Self {
         Self {
@@ -246,7 +246,7 @@ pub(crate) struct TenantsCopy {
 }
 
 impl TenantsCopy {
-    /// Makes it from [`Tenants::names`] and [`Tenants::counts`] of the same commit.
+    /// Makes it from [`TenantTable::names`] and [`TenantTable::counts`] of the same commit.
     pub(crate) fn new(names: Vec<GroupName>, counts: Vec<u64>) -> Self {
         Self { names, counts }
     }
@@ -265,7 +265,7 @@ impl TenantsCopy {
 }
 
 #[cfg(any(test, feature = "test-util"))]
-impl From<TenantsCopy> for Tenants {
+impl From<TenantsCopy> for TenantTable {
     fn from(copy: TenantsCopy) -> Self {
         let mut tenants = Self::with_capacity(copy.names.len());
         tenants.extend(&copy.names);

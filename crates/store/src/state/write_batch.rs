@@ -9,7 +9,7 @@ use headcount_model::{ErasedTenants, GroupName, Horizon, ItemHash};
 use headcount_replication::BatchId;
 
 use super::key_totals::KeyTotals;
-use super::tenants::Tenants;
+use super::tenants::TenantTable;
 use crate::{Key, StoreError, TenantNumber};
 
 /// Changes that the next commit makes: tenants that are new in the memtable, added counts, applied
@@ -34,7 +34,7 @@ impl WriteBatch {
     /// [`StoreError::TenantsExhausted`] when all numbers are taken.
     pub(crate) fn number_or_new(
         &mut self,
-        committed: &Tenants,
+        committed: &TenantTable,
         group: &GroupName,
     ) -> Result<TenantNumber, StoreError> {
         if let Some(number) = self.numbers.get(group) {
@@ -50,7 +50,7 @@ impl WriteBatch {
     }
 
     /// The number of a group in `committed`, or among the new ones.
-    pub(crate) fn number(&self, group: &str, committed: &Tenants) -> Option<TenantNumber> {
+    pub(crate) fn number(&self, group: &str, committed: &TenantTable) -> Option<TenantNumber> {
         committed
             .number(group)
             .or_else(|| self.numbers.get(group).copied())
@@ -60,7 +60,7 @@ impl WriteBatch {
     pub(crate) fn numbers<'n>(
         &'n self,
         groups: &'n [GroupName],
-        committed: &Tenants,
+        committed: &TenantTable,
     ) -> impl Iterator<Item = Option<TenantNumber>> + use<'n> {
         let unknown = TenantNumber(u32::MAX);
         let mut numbers = Vec::new();
@@ -76,14 +76,14 @@ impl WriteBatch {
     pub(crate) fn name<'t>(
         &'t self,
         number: TenantNumber,
-        committed: &'t Tenants,
+        committed: &'t TenantTable,
     ) -> Option<&'t GroupName> {
         name_of(number, committed, &self.tenants)
     }
 
     /// Gives the tenants of `keys`, which are those of the write batch, the numbers that they have
     /// in an empty memtable. Their present numbers are those in `committed`.
-    pub(crate) fn renumber(&mut self, committed: &Tenants, keys: &mut [Key]) {
+    pub(crate) fn renumber(&mut self, committed: &TenantTable, keys: &mut [Key]) {
         let staged = std::mem::take(&mut self.tenants);
         self.numbers.clear();
         let mut numbers = HashMap::new();
@@ -165,7 +165,7 @@ impl WriteBatch {
     /// Added counts with the names of the tenants, which `committed` has by now.
     pub(crate) fn added_by_name<'t>(
         &'t self,
-        committed: &'t Tenants,
+        committed: &'t TenantTable,
     ) -> impl Iterator<Item = (&'t GroupName, u64)> {
         let name = |number: TenantNumber| committed.names().get(number.0 as usize);
         self.added()
@@ -173,7 +173,7 @@ impl WriteBatch {
     }
 
     /// The totals of the added keys. Their groups must already be in `committed`.
-    pub(crate) fn added_totals(&self, committed: &Tenants) -> KeyTotals {
+    pub(crate) fn added_totals(&self, committed: &TenantTable) -> KeyTotals {
         if committed.has_other_kinds() {
             KeyTotals::of(self.added_by_name(committed))
         } else {
@@ -235,7 +235,7 @@ impl WriteBatch {
 /// The name of a tenant, which is in the memtable or among the `staged` ones.
 fn name_of<'t>(
     number: TenantNumber,
-    committed: &'t Tenants,
+    committed: &'t TenantTable,
     staged: &'t [GroupName],
 ) -> Option<&'t GroupName> {
     let names = committed.names();

@@ -41,7 +41,7 @@ macro_rules! layout {
 
             /// Decodes the next fields of `cursor`.
             #[inline]
-            $vis fn decode(cursor: &mut $crate::util::bytes::Cursor<'_>) -> Option<Self> {
+            $vis fn decode(cursor: &mut $crate::util::bytes::ByteCursor<'_>) -> Option<Self> {
                 Some(Self {
                     $($field: <$type>::from_le_bytes(cursor.array()?),)+
                 })
@@ -52,14 +52,14 @@ macro_rules! layout {
 pub(crate) use layout;
 
 /// How a kind of file starts: magic bytes, then the version (u32).
-pub(crate) struct Format {
+pub(crate) struct FileSignature {
     pub(crate) magic: &'static [u8],
     pub(crate) version: u32,
     /// The kind of file in errors, for example "a manifest".
     pub(crate) what: &'static str,
 }
 
-impl Format {
+impl FileSignature {
     /// The first bytes of the file.
     pub(crate) fn start(&self) -> Vec<u8> {
         [self.magic, &self.version.to_le_bytes()].concat()
@@ -73,25 +73,25 @@ impl Format {
     }
 
     /// The fields after the start of a file that ends in a checksum (see [`append_checksum`]).
-    pub(crate) fn fields<'a>(&self, bytes: &'a [u8]) -> Option<Cursor<'a>> {
-        let mut cursor = Cursor::checked(bytes)?;
+    pub(crate) fn fields<'a>(&self, bytes: &'a [u8]) -> Option<ByteCursor<'a>> {
+        let mut cursor = ByteCursor::checked(bytes)?;
         let is_ours = cursor.take(self.magic.len())? == self.magic && cursor.u32()? == self.version;
         is_ours.then_some(cursor)
     }
 }
 
-/// Appends the CRC-32 (IEEE) of `out`, by which [`Cursor::checked`] checks it.
+/// Appends the CRC-32 (IEEE) of `out`, by which [`ByteCursor::checked`] checks it.
 pub(crate) fn append_checksum(out: &mut Vec<u8>) {
     let crc = crc32fast::hash(out);
     out.extend_from_slice(&crc.to_le_bytes());
 }
 
 /// The bytes that are not decoded yet.
-pub(crate) struct Cursor<'a> {
+pub(crate) struct ByteCursor<'a> {
     rest: &'a [u8],
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> ByteCursor<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
@@ -235,7 +235,7 @@ pub(crate) fn put_signed(out: &mut Vec<u8>, value: i128) {
     out.push(zigzag as u8);
 }
 
-/// Appends `value` in the encoding that [`Cursor::varint`] decodes.
+/// Appends `value` in the encoding that [`ByteCursor::varint`] decodes.
 #[inline]
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
@@ -257,7 +257,7 @@ mod tests {
             let value = value >> shift;
             let mut bytes = Vec::new();
             put_varint(&mut bytes, value);
-            let mut cursor = Cursor::new(&bytes);
+            let mut cursor = ByteCursor::new(&bytes);
             prop_assert_eq!(cursor.varint(), Some(value));
             prop_assert_eq!(cursor.remaining(), 0);
         }
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn an_overlong_varint_is_refused() {
-        assert_eq!(Cursor::new(&[0xff; 11]).varint(), None);
-        assert_eq!(Cursor::new(&[0x80]).varint(), None);
+        assert_eq!(ByteCursor::new(&[0xff; 11]).varint(), None);
+        assert_eq!(ByteCursor::new(&[0x80]).varint(), None);
     }
 }

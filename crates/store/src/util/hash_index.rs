@@ -9,7 +9,7 @@
 //! once, which library hash tables do not offer. An entry has the position plus one in its low
 //! bits, and bits of the hash in the others. An empty slot is 0.
 
-use super::huge_pages::Pages;
+use super::huge_pages::HugePages;
 
 /// Bytes of a slot.
 pub(crate) const SLOT_BYTES: usize = size_of::<u32>();
@@ -24,7 +24,7 @@ type Bucket = [[u8; SLOT_BYTES]; BUCKET_SLOTS];
 
 /// See the module documentation. Places are less than `u32::MAX`.
 pub(crate) struct HashIndex {
-    slots: Pages,
+    slots: HugePages,
     capacity: usize,
     /// The bits of an entry that are those of the hash.
     tag_mask: u32,
@@ -36,7 +36,7 @@ impl HashIndex {
         let buckets = capacity.div_ceil(BUCKET_LOAD).max(1);
         let capacity = buckets * BUCKET_LOAD;
         let mut index = Self {
-            slots: Pages::zeroed(buckets * size_of::<Bucket>()),
+            slots: HugePages::zeroed(buckets * size_of::<Bucket>()),
             capacity,
             tag_mask: u32::MAX.unbounded_shl(capacity.ilog2() + 1),
         };

@@ -19,13 +19,13 @@ const PAGE_BYTES: usize = 4096;
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 /// See the module documentation.
-pub(crate) enum Pages {
+pub(crate) enum HugePages {
     Small(Box<[u8]>),
     /// A mapping, and how many of its bytes are used.
     Large(MmapMut, usize),
 }
 
-impl Pages {
+impl HugePages {
     /// Allocates a block of zeros.
     pub(crate) fn zeroed(bytes: usize) -> Self {
         match large(bytes) {
@@ -62,7 +62,7 @@ fn large(bytes: usize) -> io::Result<Option<MmapMut>> {
     Ok(Some(pages))
 }
 
-impl Deref for Pages {
+impl Deref for HugePages {
     type Target = [u8];
 
     #[inline]
@@ -74,7 +74,7 @@ impl Deref for Pages {
     }
 }
 
-impl DerefMut for Pages {
+impl DerefMut for HugePages {
     #[inline]
     fn deref_mut(&mut self) -> &mut [u8] {
         match self {
@@ -96,7 +96,7 @@ mod tests {
             LARGE_BYTES_MIN + 1,
             HUGE_PAGE_BYTES + 1,
         ] {
-            let mut pages = Pages::zeroed(bytes);
+            let mut pages = HugePages::zeroed(bytes);
             pages.populate();
             assert_eq!(pages.len(), bytes);
             assert!(pages.iter().all(|byte| *byte == 0));

@@ -9,7 +9,7 @@ use std::io::IsTerminal;
 use clap::Args;
 use headcount_calendar::{Numbers, TimeError, parse_instant_ms, zone};
 use headcount_client::command::ServiceClient;
-use headcount_expire::{Carry, Error, Expirer, Options};
+use headcount_expire::{Carry, Error, Expirer, ExpiryOptions};
 use jiff::tz::TimeZone;
 use thiserror::Error;
 
@@ -18,7 +18,7 @@ use crate::cli::admin::operator::confirm;
 use crate::cli::client::connect::connect;
 use crate::cli::client::retry::{RetryArgs, warner};
 use crate::cli::output::print::{print, print_aside, print_error, print_json};
-use crate::cli::output::progress::Progress;
+use crate::cli::output::progress::ProgressLine;
 use crate::cli::usage::name;
 use crate::cli::{KeyArgs, UrlArgs};
 
@@ -164,7 +164,7 @@ async fn with_progress<T>(
     args: &ExpireArgs,
     work: impl AsyncFnOnce(Expirer<'_>) -> T,
 ) -> T {
-    let options = &Options {
+    let options = &ExpiryOptions {
         carry: args.carry.clone(),
         allow_negative: args.allow_negative.clone(),
         allow_most: args.allow_most,
@@ -172,7 +172,7 @@ async fn with_progress<T>(
         finds_objections: args.json || !args.force,
         dry_run: args.dry_run,
     };
-    let progress = Progress::after_delay(args.json);
+    let progress = ProgressLine::after_delay(args.json);
     let on_stage = &|stage| {
         if !args.json {
             progress.show(stage);

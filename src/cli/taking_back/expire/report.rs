@@ -2,7 +2,9 @@
 //!
 //! Invariant: names are escaped, because senders choose them.
 
-use headcount_expire::{Amounts, MeterSplit, NamedBalance, Plan, Wallets, amount_counts};
+use headcount_expire::{
+    ExpiringAmounts, ExpiryPlan, MeterSplit, NamedBalance, Wallets, amount_counts,
+};
 use headcount_model::Decimal;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -19,7 +21,7 @@ The service does not know your books: close and finalize those periods first (cl
 A limit without `from` gets 410. The Python and TypeScript clients add `from` to a balance limit.";
 
 /// The text of the prompt and the dry run, without a final line end.
-pub(super) fn text_with_consequences(plan: &Plan, zone: &TimeZone) -> String {
+pub(super) fn text_with_consequences(plan: &ExpiryPlan, zone: &TimeZone) -> String {
     if plan.rises() {
         format!("{}\n\n{CONSEQUENCES}", text(plan, zone))
     } else {
@@ -28,7 +30,7 @@ pub(super) fn text_with_consequences(plan: &Plan, zone: &TimeZone) -> String {
 }
 
 /// The horizons and the amounts, without a final line end.
-pub(super) fn text(plan: &Plan, zone: &TimeZone) -> String {
+pub(super) fn text(plan: &ExpiryPlan, zone: &TimeZone) -> String {
     let horizon = shown(zone, plan.horizon);
     if !plan.rises() {
         return format!(
@@ -53,9 +55,8 @@ pub(super) fn text(plan: &Plan, zone: &TimeZone) -> String {
     format!("{current}New horizon: {horizon}\n\n{}", amounts.trim_end())
 }
 
-pub(super) fn json(plan: &Plan) -> Value {
-    let amounts =
-        |side: &Amounts| json!({"count": side.count.to_string(), "sum": side.sum.to_string()});
+pub(super) fn json(plan: &ExpiryPlan) -> Value {
+    let amounts = |side: &ExpiringAmounts| json!({"count": side.count.to_string(), "sum": side.sum.to_string()});
     let meter = |split: &MeterSplit| {
         let expiring = amounts(&split.expiring);
         let staying = amounts(&split.staying);

@@ -17,7 +17,7 @@ use crate::request::grant::Grant;
 use crate::request::known::CohortsParams;
 use crate::request::params::{PathParams, QueryParams};
 use crate::response::Whole;
-use headcount_model::{COHORTS_MAX, Measure, Partition, UsageKind};
+use headcount_model::{COHORTS_MAX, Partition, UsageKind, UsageMeasure};
 use headcount_rpc::UsageQuery;
 
 /// The ids that are new in a bucket.
@@ -96,7 +96,7 @@ pub(crate) async fn get_cohorts(
     let tenant = grant.tenant(&name)?;
     let schedule = schedule(&params)?;
     let buckets = schedule.period().buckets();
-    let query = UsageQuery::of(tenant, schedule.period().clone(), Measure::Distinct);
+    let query = UsageQuery::of(tenant, schedule.period().clone(), UsageMeasure::Distinct);
     let query = query.asked_by(key_name(&grant)).shaped(UsageKind::Cohorts);
     let query = query.ok_or_else(|| {
         Problem::invalid_parameter(format!(

@@ -24,8 +24,8 @@ use crate::request::params::{PathParams, QueryParams};
 use crate::response::Whole;
 use headcount_calendar::{Asked, Resolution, Schedule};
 use headcount_coordinator::{Read, ReadOptions};
-use headcount_model::{Measure, Partition, Period, TenantName, Usage, UsageKind};
-use headcount_rpc::{Scanned, Share, UsageQuery};
+use headcount_model::{Partition, Period, TenantName, Usage, UsageKind, UsageMeasure};
+use headcount_rpc::{ScannedUsage, Share, UsageQuery};
 use headcount_runtime::clock::now_ms;
 
 /// One time bucket of a period.
@@ -237,7 +237,7 @@ pub(crate) fn key_name(grant: &Grant) -> Option<String> {
 /// The parsed period, `measure` and `window`.
 struct Question {
     schedule: Schedule,
-    measure: Measure,
+    measure: UsageMeasure,
     window: Option<NonZero<u16>>,
     /// The buckets to read. With a window, they start before the requested period.
     period: Period,
@@ -246,9 +246,10 @@ struct Question {
 impl Question {
     fn parse(params: &QueryParams) -> Result<Self, Problem> {
         let measure = params.one(known::USAGE_MEASURE)?;
-        let Some(measure) = measure.map_or(Some(Measure::default()), Measure::named) else {
-            let names =
-                Vec::from_iter(Measure::ALL.iter().map(|measure| measure.as_str())).join(" or ");
+        let Some(measure) = measure.map_or(Some(UsageMeasure::default()), UsageMeasure::named)
+        else {
+            let names = Vec::from_iter(UsageMeasure::ALL.iter().map(|measure| measure.as_str()))
+                .join(" or ");
             return Err(Problem::invalid_parameter(format!(
                 "measure must be {names}."
             )));
@@ -260,7 +261,7 @@ impl Question {
                 known::WINDOW.max
             ))
         })?;
-        if window.is_some() && measure != Measure::Distinct {
+        if window.is_some() && measure != UsageMeasure::Distinct {
             return Err(Problem::invalid_parameter(
                 "window needs measure=distinct. An id is new in one bucket only, so add those up.",
             ));
@@ -352,12 +353,12 @@ async fn read(
 ) -> Result<Read<Vec<Usage>>, Problem> {
     let read = read_with(app, caller, query, options).await?;
     match read.value {
-        Scanned::Usage(value) => Ok(Read {
+        ScannedUsage::Usage(value) => Ok(Read {
             value,
             exact: read.exact,
             missing: read.missing,
         }),
-        Scanned::TooLarge {
+        ScannedUsage::TooLarge {
             sightings,
             sightings_max,
         } => Err(Problem::scan_too_large(format!(

@@ -28,7 +28,8 @@ use crate::response::Whole;
 use headcount_calendar::{Resolution, Schedule};
 use headcount_coordinator::plan::Reserved;
 use headcount_model::{
-    Cell, Decimal, MeterPageQuery, MeterQuestion, PageEnd, Partition, TenantCells, TenantSpan,
+    BucketAggregate, Decimal, MeterPageQuery, MeterQuestion, PageEnd, Partition, TenantCells,
+    TenantSpan,
 };
 use headcount_rpc::sizes::{SHORT_ROWS_MAX, has_many_names, is_long, rows_of_tenant};
 use headcount_runtime::workers::off_workers_if;
@@ -232,7 +233,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    pub(super) fn measured(&'a self, cells: &[Cell]) -> Measured<'a> {
+    pub(super) fn measured(&'a self, cells: &[BucketAggregate]) -> Measured<'a> {
         let aggregate = self.asked.aggregate;
         let each = self.boundaries.array_windows().enumerate();
         let bucket = |(at, [from, to]): (usize, &'a [String; 2])| MeterBucket {

@@ -188,7 +188,7 @@ pub(crate) async fn get_readings(
 mod tests {
     use super::*;
     use crate::json::to_json;
-    use headcount_model::{Entry, ItemHash, Version};
+    use headcount_model::{ItemHash, ListEntry, Version};
 
     #[test]
     fn entries_are_written_as_their_schema_serializes() {
@@ -197,7 +197,7 @@ mod tests {
         let mut values = [("a\"", (-1).into()), ("b", 2.into())];
         let version = Version::new((3, 1_007), &mut values, &mut dimensions.to_vec()).unwrap();
         let ids = [None, Some("x"), Some("\0"), Some(&*characters)];
-        let entries = ids.map(|id| Entry {
+        let entries = ids.map(|id| ListEntry {
             hash: ItemHash::of_id("x"),
             id: id.map(Box::from),
             version: version.clone(),

@@ -91,7 +91,7 @@ struct Shown<'a> {
 
 /// What a look-up shows of each id. The default is everything.
 #[derive(Default)]
-pub(crate) struct Selection {
+pub(crate) struct LookupSelection {
     /// The names of the meters; empty for all.
     pub meters: BTreeSet<String>,
     /// Only the meters whose names follow this one.
@@ -102,7 +102,7 @@ pub(crate) struct Selection {
     pub omits_dimensions: bool,
 }
 
-impl Selection {
+impl LookupSelection {
     /// Selects from meters that ascend by name.
     fn of<'a, T>(
         &self,
@@ -118,7 +118,7 @@ impl<'a> Shown<'a> {
     fn new(
         versions: &'a Versions,
         expired: Option<&'a ExpiredRevisions>,
-        selection: &Selection,
+        selection: &LookupSelection,
     ) -> Self {
         let meters = selection.of(versions.counting()).map(|(meter, version)| {
             let parts = version.parts();
@@ -177,7 +177,7 @@ pub(crate) async fn get_reading(
     off_workers_if(is_long, move || {
         let read = read;
         let expired = read.value.expired.get(&hash);
-        let shown = Shown::new(&read.value.versions, expired, &Selection::default());
+        let shown = Shown::new(&read.value.versions, expired, &LookupSelection::default());
         let answer = ReadingAnswer {
             tenant: &name,
             id: &id,
@@ -214,9 +214,9 @@ pub(crate) async fn get_readings_by_id(
     let name = params.take(TENANT)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let ids = Vec::from_iter(params.all(IDS));
-    let selection = Selection {
+    let selection = LookupSelection {
         meters: meter_query::meters(&params)?,
-        ..Selection::default()
+        ..LookupSelection::default()
     };
     by_id(&app, &caller, &grant, &name, &ids, &selection, options).await
 }
@@ -228,7 +228,7 @@ pub(crate) async fn by_id(
     grant: &Grant,
     name: &str,
     ids: &[&str],
-    selection: &Selection,
+    selection: &LookupSelection,
     options: ReadOptions,
 ) -> Result<Whole, Problem> {
     let planner = app.planner(grant);

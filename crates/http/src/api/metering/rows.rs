@@ -10,7 +10,8 @@ use serde::Serialize;
 
 use headcount_calendar::UtcTime;
 use headcount_model::{
-    Aggregate, Cell, Entry, GroupCells, JsonWriter, MeterPage, MeterPageQuery, TenantName,
+    Aggregate, BucketAggregate, GroupCells, JsonWriter, ListEntry, MeterPage, MeterPageQuery,
+    TenantName,
 };
 
 /// The JSON of a tenant or a group, without its buckets, dimensions and total.
@@ -47,7 +48,7 @@ fn with_array(
 }
 
 /// Serializes `answer` with `entries` as its `readings`.
-pub(super) fn with_entries(answer: &impl Serialize, entries: &[Entry]) -> Bytes {
+pub(super) fn with_entries(answer: &impl Serialize, entries: &[ListEntry]) -> Bytes {
     /// About what the names of the fields and the quotes add to an entry.
     const JSON_BYTES: usize = 96;
     let bytes = entries.iter().map(|entry| entry.bytes() + JSON_BYTES).sum();
@@ -57,7 +58,7 @@ pub(super) fn with_entries(answer: &impl Serialize, entries: &[Entry]) -> Bytes 
 }
 
 /// Writes a [`ListedReading`](super::reading_list::ListedReading).
-fn write_entry(json: &mut JsonWriter<'_>, entry: &Entry) {
+fn write_entry(json: &mut JsonWriter<'_>, entry: &ListEntry) {
     let id = entry.id.as_deref();
     let parts = entry.version.parts();
     json.raw("{")
@@ -124,7 +125,7 @@ impl<'a> MeterRows<'a> {
         &self,
         json: &mut JsonWriter<'_>,
         tenant: &TenantName,
-        cells: &[Cell],
+        cells: &[BucketAggregate],
         groups: Option<&GroupCells>,
     ) {
         json.raw(r#"{"tenant":"#).string(tenant.as_str());
@@ -147,7 +148,7 @@ impl<'a> MeterRows<'a> {
     }
 
     /// Writes a [`MeterGroup`](super::meters::MeterGroup).
-    fn write_group(&self, json: &mut JsonWriter<'_>, key: &str, cells: &[Cell]) {
+    fn write_group(&self, json: &mut JsonWriter<'_>, key: &str, cells: &[BucketAggregate]) {
         json.raw(r#"{"dimensions":{"#);
         json.each(&self.dimension_heads, |json, (head, index)| {
             let text = match self.dimension_heads.len() {
@@ -162,7 +163,7 @@ impl<'a> MeterRows<'a> {
         json.raw("}");
     }
 
-    fn write_measured(&self, json: &mut JsonWriter<'_>, cells: &[Cell]) {
+    fn write_measured(&self, json: &mut JsonWriter<'_>, cells: &[BucketAggregate]) {
         let total = self.aggregate.value(cells);
         let place = json.raw(r#","total":"#).place_of(|json| json.amount(total));
         json.raw(r#","buckets":["#);

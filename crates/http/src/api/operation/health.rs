@@ -23,7 +23,7 @@ use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::known::{FOR, ReadyParams};
 use crate::request::params::QueryParams;
 use crate::response::{Whole, json};
-use headcount_coordinator::{CounterInfo, Doubt, LogOutage};
+use headcount_coordinator::{CounterInfo, LogOutage, ReadDoubt};
 use headcount_model::Partition;
 use headcount_replication::NOT_RESTORED;
 use headcount_runtime::supervisor::UnaskedEnd;
@@ -174,7 +174,7 @@ fn log_is_down(app: &App, outage: LogOutage) -> Problem {
 }
 
 /// Why default reads are not exact, for each partition where they are not.
-fn doubts(app: &App) -> impl Iterator<Item = (Option<Partition>, Doubt)> {
+fn doubts(app: &App) -> impl Iterator<Item = (Option<Partition>, ReadDoubt)> {
     let parts = app.coordinator.partitions().zip(app.coordinator.parts());
     parts.filter_map(|(partition, part)| Some((partition, part.doubt()?)))
 }
@@ -188,7 +188,7 @@ fn ready_for_reads(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> {
         let affected = Vec::from_iter(affected.map(|(partition, _)| *partition));
         (!affected.is_empty()).then(|| for_partitions(affected.into_iter()))
     };
-    if let Some(partitions) = partitions_with(Doubt::NotStarted) {
+    if let Some(partitions) = partitions_with(ReadDoubt::NotStarted) {
         let not_yet = format!(
             "Startup read not finished{partitions}: earlier acknowledged writes are not known yet"
         );
@@ -206,9 +206,9 @@ fn ready_for_reads(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> {
         let is_affected = |counter: &&CounterInfo| down.contains(&counter.partition);
         return Err(nobody_keeps_up(counters.iter().filter(is_affected)));
     }
-    let why = if let Some(partitions) = partitions_with(Doubt::NoRound) {
+    let why = if let Some(partitions) = partitions_with(ReadDoubt::NoRound) {
         format!("No counter that has all posts gets through its queue in time{partitions}")
-    } else if let Some(partitions) = partitions_with(Doubt::Uncovered) {
+    } else if let Some(partitions) = partitions_with(ReadDoubt::Uncovered) {
         format!("No counter has all acknowledged posts{partitions}")
     } else {
         return Ok(());

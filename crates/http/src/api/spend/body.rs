@@ -21,7 +21,7 @@ use crate::request::known::{TZ, WHERE};
 use crate::request::meter_query;
 use crate::request::params::QueryParams;
 use headcount_calendar::{Asked, Resolution, Schedule};
-use headcount_coordinator::spend::{Limit, LimitMeasure, Mismatch, Scope, Spend};
+use headcount_coordinator::spend::{LimitMeasure, Mismatch, Scope, Spend, SpendLimit};
 use headcount_model::{BYTE_ORDER_MARK, Decimal, Version, VersionParts};
 use headcount_parse::{EmbeddedReading, Findings, ItemError, ParseError, ValidReading};
 use headcount_runtime::clock::now_ms;
@@ -230,12 +230,12 @@ fn scope_of(limit: LimitFields<'_>) -> Result<Scope, Problem> {
     Ok(Scope::new(limit.meter, measure, bounds, filter))
 }
 
-fn limit_of(raw: &RawValue, reading: VersionParts<'_>) -> Result<Limit, String> {
+fn limit_of(raw: &RawValue, reading: VersionParts<'_>) -> Result<SpendLimit, String> {
     let fields: LimitFields<'_> = object(&LIMIT, raw.get())?;
     let max = Decimal::sum(&text(fields.max)).map_err(|error| format!("max {error}"))?;
     let scope = scope_of(fields).map_err(|problem| problem.kind_and_detail().1)?;
     match scope.check(reading) {
-        Ok(()) | Err(Mismatch::OtherReadings) => Ok(Limit::new(scope, max)),
+        Ok(()) | Err(Mismatch::OtherReadings) => Ok(SpendLimit::new(scope, max)),
         Err(why) => Err(format!(
             "the reading must count in each of its limits, but {why}"
         )),
@@ -347,6 +347,6 @@ pub(super) fn parse(
     let limits = fields.limits.iter().enumerate().map(|(at, raw)| {
         limit_of(raw, parts).map_err(|detail| invalid(&format!("/limits/{at}"), detail))
     });
-    let limits: Vec<Limit> = limits.collect::<Result<_, _>>()?;
+    let limits: Vec<SpendLimit> = limits.collect::<Result<_, _>>()?;
     Ok(Spend::new(tenant, id, version, limits).keeping_id(app.keeps_reading_ids))
 }

@@ -21,7 +21,7 @@ use utoipa_axum::routes;
 
 use self::outcomes::Outcomes;
 use self::problems::{erased, undecided};
-use self::response::Failure;
+use self::response::SpendFailure;
 use self::schema::{LimitExceeded, ReserveBody, SpendBody, Spent};
 use super::clock;
 use super::ids::items::PostProblems;
@@ -102,7 +102,7 @@ async fn post_spend(
     query: QueryParams,
     headers: HeaderMap,
     body: Body,
-) -> Result<Whole, Failure> {
+) -> Result<Whole, SpendFailure> {
     let request = SpendRequest {
         app: &app,
         grant: &grant,
@@ -151,7 +151,7 @@ async fn post_reserve(
     query: QueryParams,
     headers: HeaderMap,
     body: Body,
-) -> Result<Whole, Failure> {
+) -> Result<Whole, SpendFailure> {
     let request = SpendRequest {
         app: &app,
         grant: &grant,
@@ -177,7 +177,7 @@ impl SpendRequest<'_> {
         query: &QueryParams,
         headers: &HeaderMap,
         body: Body,
-    ) -> Result<Whole, Failure> {
+    ) -> Result<Whole, SpendFailure> {
         self.check_head(query, headers)?;
         let spend = {
             let received = self.app.bodies.receive(self.grant.client(), body).await;
@@ -193,7 +193,7 @@ impl SpendRequest<'_> {
         query: &str,
         headers: &HeaderMap,
         body: &[u8],
-    ) -> Result<Bytes, Failure> {
+    ) -> Result<Bytes, SpendFailure> {
         self.check_head(&QueryParams::parse(query)?, headers)?;
         let spend = {
             let reserved = self.app.bodies.reserve(self.grant.client(), body.len());
@@ -247,7 +247,7 @@ impl SpendRequest<'_> {
             .inspect_err(|problem| app.flagged.refused_spend(grant, problem, &findings))
     }
 
-    async fn decide(self, spend: Spend, headers: &HeaderMap) -> Result<Bytes, Failure> {
+    async fn decide(self, spend: Spend, headers: &HeaderMap) -> Result<Bytes, SpendFailure> {
         let Self { app, grant, .. } = self;
         // The key may have been revoked while the body arrived.
         if !grant.is_valid(&app.keys) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use metrics::{Counter, Histogram};
 
 use crate::error::Problem;
-use headcount_coordinator::spend::{Decided, Verdict};
+use headcount_coordinator::spend::{Decided, SpendVerdict};
 use headcount_telemetry as telemetry;
 
 /// A counter for each value of the label `outcome`, and one for abandoned spends.
@@ -57,10 +57,10 @@ pub(super) fn record(decided: &Result<Decided, Problem>, took: Duration) {
     static SECONDS: LazyLock<Histogram> =
         LazyLock::new(|| metrics::histogram!(telemetry::SPEND_SECONDS));
     let counter = match decided.as_ref().map(|decided| decided.decision.verdict) {
-        Ok(Verdict::Admitted) => &OUTCOMES.admitted,
-        Ok(Verdict::Repeat) => &OUTCOMES.repeat,
-        Ok(Verdict::Refused) => &OUTCOMES.refused,
-        Ok(Verdict::IdUsed) => &OUTCOMES.id_used,
+        Ok(SpendVerdict::Admitted) => &OUTCOMES.admitted,
+        Ok(SpendVerdict::Repeat) => &OUTCOMES.repeat,
+        Ok(SpendVerdict::Refused) => &OUTCOMES.refused,
+        Ok(SpendVerdict::IdUsed) => &OUTCOMES.id_used,
         Err(problem) if problem.expired_before().is_some() => &OUTCOMES.expired,
         Err(_) => &OUTCOMES.failed,
     };

@@ -10,22 +10,22 @@ use super::schema::{LimitExceeded, LimitState, Spent};
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::json::to_json;
 use crate::request::held_tokens::HeldTokens;
-use headcount_coordinator::spend::{Decided, Verdict};
+use headcount_coordinator::spend::{Decided, SpendVerdict};
 
 /// A response to a spend with a status other than 200.
-pub(crate) enum Failure {
+pub(crate) enum SpendFailure {
     /// The state of each limit of a refused spend.
     Exceeded(Vec<LimitState>),
     Problem(Problem),
 }
 
-impl From<Problem> for Failure {
+impl From<Problem> for SpendFailure {
     fn from(problem: Problem) -> Self {
         Self::Problem(problem)
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for SpendFailure {
     fn into_response(self) -> Response {
         match self {
             Self::Exceeded(limits) => {
@@ -46,21 +46,21 @@ pub(super) fn render(
     decided: Decided,
     skipped: Vec<bool>,
     earlier: HeldTokens,
-) -> Result<Bytes, Failure> {
+) -> Result<Bytes, SpendFailure> {
     let decision = decided.decision;
     let token = decided.token;
     let limits = (decision.limits.into_iter().zip(skipped))
         .map(|(standing, skipped)| LimitState::new(standing, skipped))
         .collect();
     match decision.verdict {
-        Verdict::Admitted | Verdict::Repeat => Ok(to_json(&Spent {
-            repeat: decision.verdict == Verdict::Repeat,
+        SpendVerdict::Admitted | SpendVerdict::Repeat => Ok(to_json(&Spent {
+            repeat: decision.verdict == SpendVerdict::Repeat,
             limits,
             after: earlier.merged_with(&token),
             token,
         })),
-        Verdict::Refused => Err(Failure::Exceeded(limits)),
-        Verdict::IdUsed => Err(Failure::Problem(Problem::id_used(
+        SpendVerdict::Refused => Err(SpendFailure::Exceeded(limits)),
+        SpendVerdict::IdUsed => Err(SpendFailure::Problem(Problem::id_used(
             "Nothing was stored: the id is voided, or one of these meters has another reading, an \
              estimate, or an expired or released one. Use a new id for a new request, and \
              POST /readings to settle a reservation or to correct a spend.",

@@ -13,9 +13,9 @@ use utoipa::{IntoParams, PartialSchema, ToSchema};
 pub(crate) use self::param::Param;
 use self::param::{choice, text};
 use super::text_schemas::{IdText, NameText, TenantText, TokenText};
-use headcount_calendar::Step;
+use headcount_calendar::BucketStep;
 use headcount_model::{
-    Aggregate, BUCKETS_MAX, ENTRIES_MAX, METER_GROUPS_MAX, Measure, TENANT_CHARS_MAX,
+    Aggregate, BUCKETS_MAX, ENTRIES_MAX, METER_GROUPS_MAX, TENANT_CHARS_MAX, UsageMeasure,
 };
 use headcount_parse::PATH_CHARS_MAX;
 
@@ -172,7 +172,7 @@ parameters! {
     /// The length of a bucket. By default, the whole period is one bucket. Bucket k starts at
     /// `from` plus k steps. `15m` and `hour` are elapsed time, and longer steps follow the calendar
     /// of `tz`. The last bucket ends at `to`. At most 10,000 buckets are allowed.
-    STEP = Param::new("step", || choice(Step::ALL.map(Step::as_str)));
+    STEP = Param::new("step", || choice(BucketStep::ALL.map(BucketStep::as_str)));
     /// An IANA time zone. By default, the calendar uses the offset of `from`, or UTC if `from` has
     /// no offset, and boundaries are returned in UTC.
     TZ = Param::new("tz", String::schema).example(|| json!("Europe/Berlin"));
@@ -302,7 +302,7 @@ fn tenant_list() -> RefOr<Schema> {
 }
 
 fn usage_measure() -> RefOr<Schema> {
-    let all = || Measure::ALL.iter();
+    let all = || UsageMeasure::ALL.iter();
     let meanings = all().map(|measure| format!("`{}`: {}.", measure.as_str(), measure.meaning()));
     text()
         .enum_values(Some(all().map(|measure| measure.as_str())))

@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 
 use super::ConsumerSession;
 use crate::broker::{Broker, BrokerError, Dialer, Marker};
-use crate::consume::startup::Facts;
+use crate::consume::startup::StartupFacts;
 use crate::discovery::presence::{LISTEN_INTERVALS, has_coordinator, wait_for};
 use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
 use crate::identity::generation::QueueContent;
@@ -66,7 +66,7 @@ impl ConsumerSession {
         broker: &mut Broker,
         kept: Option<KeptGeneration>,
         here: ProbeResult,
-    ) -> Result<(Facts, Vec<BatchId>), BrokerError> {
+    ) -> Result<(StartupFacts, Vec<BatchId>), BrokerError> {
         let name = &self.name;
         let founded = broker.has(&Marker::Founded).await?;
         if founded && here == ProbeResult::Nothing && self.options.urls.len() >= 2 {
@@ -86,7 +86,7 @@ impl ConsumerSession {
         // Finding the store's own generation also proves that the counter has used this broker.
         let started = generation.own || broker.has(&Marker::Started(name.clone())).await?;
         let awaits_peers = !self.status.borrow().awaited.is_empty();
-        let facts = Facts {
+        let facts = StartupFacts {
             founded,
             founding,
             started,

@@ -24,8 +24,10 @@ use self::stream::{DeliveryStream, StreamItem, discarding};
 use super::flow::{Closed, Flow, Outbox, SessionItem, requeue_requested, wait_until_resumed};
 use super::peer_wait;
 use super::renewal::{self, Renewals};
-use super::startup::{Decision, Facts, Peers, decide};
-use crate::broker::{Broker, BrokerError, Dialer, FailureLog, Marker, Missing, Names, ReadWindow};
+use super::startup::{Peers, StartupFacts, StartupStep, decide};
+use crate::broker::{
+    Broker, BrokerError, BrokerNames, Dialer, FailureLog, Marker, Missing, ReadWindow,
+};
 use crate::identity::bootstrap::{self, Creation};
 use crate::identity::cluster_probe::{self, OnSilence, ProbeResult};
 use crate::identity::{layout, sentinels};
@@ -326,24 +328,26 @@ impl ConsumerSession {
             let may_create = decision.may_create();
             let mut awaited = Vec::new();
             match decision {
-                Decision::Wait { replaced } => {
+                StartupStep::Wait { replaced } => {
                     wait_for_bootstrap(broker, replaced).await?;
                     continue;
                 }
-                Decision::Listen => {
+                StartupStep::Listen => {
                     peers = Some(self.listen_to_peers(broker, facts).await?);
                     // The announcements may be newer than the facts: read the facts again.
                     continue;
                 }
-                Decision::Refuse(why) => return Err(refused(broker, why).await),
-                Decision::Consume => {}
-                Decision::Adopt => broker.mark(&Marker::Replaced).await?,
-                Decision::Begin => {
+                StartupStep::Refuse(why) => return Err(refused(broker, why).await),
+                StartupStep::Consume => {}
+                StartupStep::Adopt => broker.mark(&Marker::Replaced).await?,
+                StartupStep::Begin => {
                     self.outbox.commit_event(Delivered::HistoryComplete).await?;
                     self.has_reported_history = true;
                 }
-                Decision::Await(unheard) => awaited = unheard,
-                Decision::Lose { why, replaced } => self.report_loss(broker, why, replaced).await?,
+                StartupStep::Await(unheard) => awaited = unheard,
+                StartupStep::Lose { why, replaced } => {
+                    self.report_loss(broker, why, replaced).await?
+                }
             }
             self.note_awaited(awaited);
             let kept = renewal::kept(choice)?;
@@ -422,7 +426,12 @@ impl ConsumerSession {
 
     /// Decodes deliveries and forwards them to the counter until the session ends. Consuming began
     /// at `since`.
-    async fn forward(&self, stream: &mut DeliveryStream, names: &Names, since: Instant) -> End {
+    async fn forward(
+        &self,
+        stream: &mut DeliveryStream,
+        names: &BrokerNames,
+        since: Instant,
+    ) -> End {
         loop {
             let delivery = match stream.next().await {
                 Some(StreamItem::Delivery(delivery)) => delivery,
@@ -507,7 +516,7 @@ impl ConsumerSession {
     async fn listen_to_peers(
         &mut self,
         broker: &mut Broker,
-        facts: Facts,
+        facts: StartupFacts,
     ) -> Result<Peers, BrokerError> {
         let peers = if facts.awaits_peers {
             // The counter has listened since its first start.

@@ -13,9 +13,9 @@ use tokio::time::{sleep, timeout};
 
 use super::{ConsumerSession, End, refused};
 use crate::broker::connection::publish_to_exchanges;
-use crate::broker::{Broker, BrokerError, Dialer, Marker, Names};
+use crate::broker::{Broker, BrokerError, BrokerNames, Dialer, Marker};
 use crate::consume::peer_wait;
-use crate::consume::startup::Facts;
+use crate::consume::startup::StartupFacts;
 use crate::identity::generation_queue;
 use crate::options::{HistoryCheck, HistoryVerdict};
 use crate::peers::ServiceClaim;
@@ -54,7 +54,11 @@ impl ConsumerSession {
 
     /// Marks the store's history as required if the cluster may lack it. Returns whether the
     /// startup facts must be read again.
-    pub(super) async fn arrive(&mut self, broker: &mut Broker, facts: Facts) -> Result<bool, End> {
+    pub(super) async fn arrive(
+        &mut self,
+        broker: &mut Broker,
+        facts: StartupFacts,
+    ) -> Result<bool, End> {
         let status = (self.store_status)();
         if !facts.founded || facts.removed || facts.sealed_with_other_secret {
             return Ok(false);
@@ -110,7 +114,7 @@ impl ConsumerSession {
     async fn admit(
         &mut self,
         broker: &mut Broker,
-        facts: Facts,
+        facts: StartupFacts,
         own: &ServiceClaim,
         taken_at_ms: u64,
     ) -> Result<bool, End> {
@@ -260,7 +264,7 @@ async fn require(
     epoch: Epoch,
     prefixes: BTreeSet<&str>,
 ) -> Result<(), BrokerError> {
-    let all: Vec<Names> = prefixes.into_iter().map(Names::of_prefix).collect();
+    let all: Vec<BrokerNames> = prefixes.into_iter().map(BrokerNames::of_prefix).collect();
     for names in &all {
         while !broker.has_exchange(&names.marker(&Marker::Founded)).await? {
             sleep(FOUNDED_INTERVAL).await;

@@ -16,7 +16,7 @@ const ANY_COORDINATOR: &str = "a coordinator";
 
 /// What the broker stores about one counter, and what happened to its consumer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Facts {
+pub(super) struct StartupFacts {
     pub founded: bool,
     pub founding: bool,
     pub started: bool,
@@ -58,7 +58,7 @@ pub(super) struct Peers {
 
 /// What to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Decision {
+pub(super) enum StartupStep {
     /// Wait, then check again: no coordinator has bootstrapped the cluster yet.
     Wait {
         /// Whether to declare the `replaced` marker first.
@@ -84,7 +84,7 @@ pub(super) enum Decision {
     },
 }
 
-impl Decision {
+impl StartupStep {
     /// Whether the counter may create its queues before it consumes. Otherwise, if a queue is
     /// missing by then, the counter checks everything again.
     pub(crate) fn may_create(&self) -> bool {
@@ -96,7 +96,7 @@ impl Decision {
     }
 
     /// Chooses the generation that the store commits after any loss report and before consuming.
-    pub(crate) fn generation_choice(&self, facts: &Facts) -> GenerationChoice {
+    pub(crate) fn generation_choice(&self, facts: &StartupFacts) -> GenerationChoice {
         let found = facts.generation;
         match self {
             Self::Adopt => GenerationChoice::New,
@@ -125,12 +125,12 @@ pub(super) enum GenerationChoice {
 /// Decides what to do next; `peers` is none until the counter has listened to them.
 pub(super) fn decide(
     name: &CounterName,
-    facts: Facts,
+    facts: StartupFacts,
     store_status: StoreStatus,
     peers: Option<&Peers>,
-) -> Decision {
+) -> StartupStep {
     if facts.removed {
-        return Decision::Refuse(format!(
+        return StartupStep::Refuse(format!(
             "counter {name} was removed from this cluster, and its name cannot be used again; \
              start its successor under a new name with an empty data directory, or, if there are \
              several partitions, set --counters as on the other nodes, and delete the \
@@ -138,13 +138,13 @@ pub(super) fn decide(
         ));
     }
     if facts.sealed_with_other_secret {
-        return Decision::Refuse(SEALED_WITH_OTHER_SECRET.to_owned());
+        return StartupStep::Refuse(SEALED_WITH_OTHER_SECRET.to_owned());
     }
     if store_status.has_history() && !facts.started {
         return decide_on_younger_broker(name, facts, store_status);
     }
     if !facts.founded {
-        return Decision::Wait { replaced: false };
+        return StartupStep::Wait { replaced: false };
     }
     if let Some(why) = loss(name, facts) {
         return lose(why);
@@ -155,7 +155,7 @@ pub(super) fn decide(
         return lose(why);
     }
     if let Some(why) = facts.generation.mismatch(store_status.generation) {
-        return Decision::Lose {
+        return StartupStep::Lose {
             why: format!("counter {name}: {why}"),
             // If a published generation is gone, this is not the broker that the store last used.
             // The marker warns counters that never consumed from the old broker and so cannot
@@ -164,7 +164,7 @@ pub(super) fn decide(
         };
     }
     if facts.started && (store_status.complete || !facts.awaits_peers) {
-        return Decision::Consume;
+        return StartupStep::Consume;
     }
     decide_first_start(name, facts, store_status.adopted, peers)
 }
@@ -172,14 +172,14 @@ pub(super) fn decide(
 /// Decides for a store whose items did not come through this broker.
 fn decide_on_younger_broker(
     name: &CounterName,
-    facts: Facts,
+    facts: StartupFacts,
     store_status: StoreStatus,
-) -> Decision {
+) -> StartupStep {
     if !store_status.adopted {
         if !facts.founded {
-            return Decision::Wait { replaced: true };
+            return StartupStep::Wait { replaced: true };
         }
-        return Decision::Lose {
+        return StartupStep::Lose {
             why: format!(
                 "counter {name} has a history but has never consumed from this broker: the broker \
                  was replaced, or the data directory comes from elsewhere"
@@ -188,10 +188,10 @@ fn decide_on_younger_broker(
         };
     }
     if !facts.founded {
-        return Decision::Wait { replaced: true };
+        return StartupStep::Wait { replaced: true };
     }
     if let Some(why) = loss(name, facts) {
-        return Decision::Lose {
+        return StartupStep::Lose {
             why,
             replaced: true,
         };
@@ -201,21 +201,21 @@ fn decide_on_younger_broker(
             "counter {name} was not part of the bootstrap: items may have been posted before its \
              queue existed"
         );
-        return Decision::Lose {
+        return StartupStep::Lose {
             why,
             replaced: true,
         };
     }
-    Decision::Adopt
+    StartupStep::Adopt
 }
 
 /// Decides for a store that was empty, without a sign that it had ever consumed.
 fn decide_first_start(
     name: &CounterName,
-    facts: Facts,
+    facts: StartupFacts,
     is_restored: bool,
     peers: Option<&Peers>,
-) -> Decision {
+) -> StartupStep {
     if !facts.founding && !facts.awaits_peers {
         return lose(format!(
             "counter {name} joins a cluster that is already in operation"
@@ -230,26 +230,26 @@ fn decide_first_start(
     if is_restored {
         // Another counter holds the restored history, and the broker shows no sign of that history
         // until that counter connects.
-        return Decision::Wait { replaced: false };
+        return StartupStep::Wait { replaced: false };
     }
     let Some(peers) = peers.filter(|peers| peers.unsure.is_none()) else {
-        return Decision::Listen;
+        return StartupStep::Listen;
     };
     match &peers.older_than_broker {
         Some(other) => lose(format!(
             "counter {name} began empty, and counter {other} holds items that did not come through \
              this broker"
         )),
-        None if peers.unheard.is_empty() => Decision::Begin,
+        None if peers.unheard.is_empty() => StartupStep::Begin,
         // Without a coordinator, nobody asks for counts. Waiting keeps the store empty, so that a
         // restart needs no catch-up.
-        None if peers.unheard == [ANY_COORDINATOR] && !facts.awaits_peers => Decision::Listen,
-        None => Decision::Await(peers.unheard.clone()),
+        None if peers.unheard == [ANY_COORDINATOR] && !facts.awaits_peers => StartupStep::Listen,
+        None => StartupStep::Await(peers.unheard.clone()),
     }
 }
 
 /// Returns why the counter's queue may have lost batches, or `None` if there is no sign of a loss.
-fn loss(name: &CounterName, facts: Facts) -> Option<String> {
+fn loss(name: &CounterName, facts: StartupFacts) -> Option<String> {
     if !facts.queues {
         Some(format!("the queue of counter {name} does not exist"))
     } else if facts.lost {
@@ -275,8 +275,8 @@ fn loss(name: &CounterName, facts: Facts) -> Option<String> {
     }
 }
 
-fn lose(why: String) -> Decision {
-    Decision::Lose {
+fn lose(why: String) -> StartupStep {
+    StartupStep::Lose {
         why,
         replaced: false,
     }

@@ -24,7 +24,7 @@ const ADOPTED: StoreStatus = StoreStatus {
     ..WHOLE
 };
 /// The facts right after the bootstrap.
-const FOUNDED: Facts = Facts {
+const FOUNDED: StartupFacts = StartupFacts {
     founded: true,
     founding: true,
     queues: true,
@@ -49,7 +49,7 @@ const BOOTSTRAP_MESSAGE: QueueContent = QueueContent {
     last: None,
 };
 /// The facts of a counter that ran before.
-const RUNNING: Facts = Facts {
+const RUNNING: StartupFacts = StartupFacts {
     started: true,
     ..FOUNDED
 };
@@ -59,39 +59,39 @@ fn name() -> CounterName {
 }
 
 /// The decision when no other counter is heard.
-fn alone(facts: Facts, store_status: StoreStatus) -> Decision {
+fn alone(facts: StartupFacts, store_status: StoreStatus) -> StartupStep {
     decide(&name(), facts, store_status, Some(&Peers::default()))
 }
 
-fn loses(decision: &Decision) -> bool {
+fn loses(decision: &StartupStep) -> bool {
     matches!(
         decision,
-        Decision::Lose {
+        StartupStep::Lose {
             replaced: false,
             ..
         }
     )
 }
 
-fn loses_to_a_younger_broker(decision: &Decision) -> bool {
-    matches!(decision, Decision::Lose { replaced: true, .. })
+fn loses_to_a_younger_broker(decision: &StartupStep) -> bool {
+    matches!(decision, StartupStep::Lose { replaced: true, .. })
 }
 
 #[test]
 fn a_restart_just_goes_on() {
-    assert_eq!(alone(RUNNING, WHOLE), Decision::Consume);
+    assert_eq!(alone(RUNNING, WHOLE), StartupStep::Consume);
     let healing = StoreStatus {
         complete: false,
         ..WHOLE
     };
-    assert_eq!(alone(RUNNING, healing), Decision::Consume);
+    assert_eq!(alone(RUNNING, healing), StartupStep::Consume);
     let idle = StoreStatus {
         complete: true,
         ..EMPTY
     };
     assert_eq!(
         alone(RUNNING, idle),
-        Decision::Consume,
+        StartupStep::Consume,
         "nothing was ever posted"
     );
 }
@@ -99,29 +99,35 @@ fn a_restart_just_goes_on() {
 /// docs/testing/schedules.md, 3: one counter alone must not wait for a peer.
 #[test]
 fn a_founding_counter_begins_but_listens_first() {
-    assert_eq!(decide(&name(), FOUNDED, EMPTY, None), Decision::Listen);
-    assert_eq!(alone(FOUNDED, EMPTY), Decision::Begin);
+    assert_eq!(decide(&name(), FOUNDED, EMPTY, None), StartupStep::Listen);
+    assert_eq!(alone(FOUNDED, EMPTY), StartupStep::Begin);
     let committed = StoreStatus {
         complete: true,
         ..EMPTY
     };
     assert_eq!(
         alone(FOUNDED, committed),
-        Decision::Begin,
+        StartupStep::Begin,
         "killed before it declared `started`"
     );
 }
 
 #[test]
 fn nothing_begins_before_the_founding() {
-    let unfounded = Facts {
+    let unfounded = StartupFacts {
         founded: false,
         founding: false,
         queues: false,
         ..FOUNDED
     };
-    assert_eq!(alone(unfounded, EMPTY), Decision::Wait { replaced: false });
-    assert_eq!(alone(unfounded, WHOLE), Decision::Wait { replaced: true });
+    assert_eq!(
+        alone(unfounded, EMPTY),
+        StartupStep::Wait { replaced: false }
+    );
+    assert_eq!(
+        alone(unfounded, WHOLE),
+        StartupStep::Wait { replaced: true }
+    );
 }
 
 /// With several partitions, a counter may hold the history of only some. If an empty replica began
@@ -133,8 +139,8 @@ fn an_empty_store_waits_for_the_one_that_was_restored() {
         adopted: true,
         ..EMPTY
     };
-    assert_eq!(alone(FOUNDED, empty), Decision::Wait { replaced: false });
-    let replaced = Facts {
+    assert_eq!(alone(FOUNDED, empty), StartupStep::Wait { replaced: false });
+    let replaced = StartupFacts {
         replaced: true,
         ..FOUNDED
     };
@@ -145,13 +151,13 @@ fn an_empty_store_waits_for_the_one_that_was_restored() {
 #[test]
 fn an_empty_store_that_had_started_is_a_loss() {
     assert!(loses(&alone(RUNNING, EMPTY)));
-    let later = Facts {
+    let later = StartupFacts {
         first: false,
         ..RUNNING
     };
     assert_eq!(
         alone(later, EMPTY),
-        Decision::Consume,
+        StartupStep::Consume,
         "a loss is reported once in an incarnation"
     );
 }
@@ -159,7 +165,7 @@ fn an_empty_store_that_had_started_is_a_loss() {
 /// docs/testing/schedules.md, 19: the queue is deleted before the first start.
 #[test]
 fn a_founding_counter_without_its_queue_has_lost() {
-    let deleted = Facts {
+    let deleted = StartupFacts {
         queues: false,
         ..FOUNDED
     };
@@ -182,7 +188,7 @@ fn a_peer_that_has_started_does_not_disqualify() {
     let peers = judge_peers(&name(), &[("c2".to_owned(), heard)].into(), |_| true);
     assert_eq!(
         decide(&name(), FOUNDED, EMPTY, Some(&peers)),
-        Decision::Begin
+        StartupStep::Begin
     );
     let peers = Peers {
         older_than_broker: Some("c2".to_owned()),
@@ -195,7 +201,7 @@ fn a_peer_that_has_started_does_not_disqualify() {
     };
     assert_eq!(
         decide(&name(), FOUNDED, EMPTY, Some(&peers)),
-        Decision::Listen
+        StartupStep::Listen
     );
 }
 
@@ -205,11 +211,14 @@ fn a_peer_that_has_started_does_not_disqualify() {
 fn the_lost_marker_reveals_a_redeclared_queue() {
     for facts in [FOUNDED, RUNNING] {
         for store_status in [EMPTY, WHOLE] {
-            let lost = Facts {
+            let lost = StartupFacts {
                 lost: true,
                 ..facts
             };
-            assert!(matches!(alone(lost, store_status), Decision::Lose { .. }));
+            assert!(matches!(
+                alone(lost, store_status),
+                StartupStep::Lose { .. }
+            ));
         }
     }
 }
@@ -217,15 +226,15 @@ fn the_lost_marker_reveals_a_redeclared_queue() {
 #[test]
 fn a_queue_or_a_consumer_that_is_gone_is_a_loss() {
     for facts in [
-        Facts {
+        StartupFacts {
             queues: false,
             ..RUNNING
         },
-        Facts {
+        StartupFacts {
             cancelled: true,
             ..RUNNING
         },
-        Facts {
+        StartupFacts {
             vanished: true,
             ..RUNNING
         },
@@ -238,7 +247,7 @@ fn a_queue_or_a_consumer_that_is_gone_is_a_loss() {
 #[test]
 fn a_position_without_the_started_marker_means_another_broker() {
     assert!(loses_to_a_younger_broker(&alone(FOUNDED, WHOLE)));
-    let marked = Facts {
+    let marked = StartupFacts {
         replaced: true,
         ..FOUNDED
     };
@@ -251,7 +260,7 @@ fn a_position_without_the_started_marker_means_another_broker() {
 
 #[test]
 fn a_newcomer_is_not_whole() {
-    let unknown = Facts {
+    let unknown = StartupFacts {
         founding: false,
         ..FOUNDED
     };
@@ -262,37 +271,37 @@ fn a_newcomer_is_not_whole() {
 #[test]
 fn a_removed_counter_stops() {
     for facts in [FOUNDED, RUNNING] {
-        let removed = Facts {
+        let removed = StartupFacts {
             removed: true,
             ..facts
         };
-        assert!(matches!(alone(removed, WHOLE), Decision::Refuse(_)));
-        let sealed = Facts {
+        assert!(matches!(alone(removed, WHOLE), StartupStep::Refuse(_)));
+        let sealed = StartupFacts {
             sealed_with_other_secret: true,
             ..facts
         };
-        assert!(matches!(alone(sealed, WHOLE), Decision::Refuse(why) if why.contains("sealed")));
+        assert!(matches!(alone(sealed, WHOLE), StartupStep::Refuse(why) if why.contains("sealed")));
     }
 }
 
 #[test]
 fn an_adopted_store_stays_whole_whoever_has_started() {
-    assert_eq!(decide(&name(), FOUNDED, ADOPTED, None), Decision::Adopt);
+    assert_eq!(decide(&name(), FOUNDED, ADOPTED, None), StartupStep::Adopt);
     assert_eq!(
         alone(RUNNING, ADOPTED),
-        Decision::Consume,
+        StartupStep::Consume,
         "only the first start adopts"
     );
     for facts in [
-        Facts {
+        StartupFacts {
             founding: false,
             ..FOUNDED
         },
-        Facts {
+        StartupFacts {
             queues: false,
             ..FOUNDED
         },
-        Facts {
+        StartupFacts {
             lost: true,
             ..FOUNDED
         },
@@ -388,15 +397,15 @@ fn a_founder_consumes_without_a_silent_counter_and_begins_once_that_is_heard() {
         unheard: vec!["c3".to_owned()],
         ..Peers::default()
     };
-    let waits = Decision::Await(silent.unheard.clone());
+    let waits = StartupStep::Await(silent.unheard.clone());
     assert_eq!(decide(&name(), FOUNDED, EMPTY, Some(&silent)), waits);
     let unread = Peers {
         unheard: vec![ANY_COORDINATOR.to_owned()],
         ..Peers::default()
     };
     let without_readers = decide(&name(), FOUNDED, EMPTY, Some(&unread));
-    assert_eq!(without_readers, Decision::Listen);
-    let awaiting = Facts {
+    assert_eq!(without_readers, StartupStep::Listen);
+    let awaiting = StartupFacts {
         founding: false,
         first: false,
         awaits_peers: true,
@@ -407,24 +416,24 @@ fn a_founder_consumes_without_a_silent_counter_and_begins_once_that_is_heard() {
         ..WHOLE
     };
     assert_eq!(decide(&name(), awaiting, store, Some(&silent)), waits);
-    assert_eq!(alone(awaiting, store), Decision::Begin);
-    let replaced = Facts {
+    assert_eq!(alone(awaiting, store), StartupStep::Begin);
+    let replaced = StartupFacts {
         replaced: true,
         ..awaiting
     };
     assert!(loses(&alone(replaced, store)));
     // A new incarnation does not know why its store is incomplete, so it catches up.
-    let restarted = Facts {
+    let restarted = StartupFacts {
         awaits_peers: false,
         ..awaiting
     };
-    assert_eq!(alone(restarted, store), Decision::Consume);
+    assert_eq!(alone(restarted, store), StartupStep::Consume);
 }
 
 /// The counter was away while a coordinator that does not name it published.
 #[test]
 fn a_whole_store_unlisted_by_a_coordinator_learns_of_possible_gaps() {
-    let facts = Facts {
+    let facts = StartupFacts {
         started: true,
         unnamed: true,
         generation: QueueContent {
@@ -435,7 +444,7 @@ fn a_whole_store_unlisted_by_a_coordinator_learns_of_possible_gaps() {
     };
     let name = CounterName::new("c4").expect("valid");
     let decision = decide(&name, facts, WHOLE, None);
-    assert!(matches!(decision, Decision::Lose { why, .. } if why.contains("--counters")));
+    assert!(matches!(decision, StartupStep::Lose { why, .. } if why.contains("--counters")));
 }
 
 /// Every relation between a store and its generation queue.
@@ -488,31 +497,31 @@ mod generation {
     };
 
     /// The facts of a counter that ran before, with this content of its generation queue.
-    fn running(generation: QueueContent) -> Facts {
-        Facts {
+    fn running(generation: QueueContent) -> StartupFacts {
+        StartupFacts {
             founded: true,
             founding: true,
             started: true,
             queues: true,
             first: true,
             generation,
-            ..Facts::default()
+            ..StartupFacts::default()
         }
     }
 
-    fn decision(facts: Facts, store_status: StoreStatus) -> Decision {
+    fn decision(facts: StartupFacts, store_status: StoreStatus) -> StartupStep {
         let name = CounterName::new("c1").expect("valid");
         decide(&name, facts, store_status, Some(&Peers::default()))
     }
 
     /// Whether the `replaced` marker is declared; none if nothing is lost.
-    fn loses(decision: &Decision) -> Option<bool> {
+    fn loses(decision: &StartupStep) -> Option<bool> {
         match decision {
-            Decision::Lose { replaced, why } => {
+            StartupStep::Lose { replaced, why } => {
                 assert!(why.contains("counter c1: "), "{why}");
                 Some(*replaced)
             }
-            Decision::Consume => None,
+            StartupStep::Consume => None,
             other => panic!("{other:?}"),
         }
     }
@@ -556,7 +565,7 @@ mod generation {
             complete: false,
             ..PLACED
         };
-        let later = |found| Facts {
+        let later = |found| StartupFacts {
             first: false,
             ..running(found)
         };
@@ -572,14 +581,14 @@ mod generation {
             complete: false,
             ..NONE
         };
-        let first = |found| Facts {
+        let first = |found| StartupFacts {
             started: false,
             ..running(found)
         };
-        assert_eq!(decision(first(FOUNDING), empty), Decision::Begin);
+        assert_eq!(decision(first(FOUNDING), empty), StartupStep::Begin);
         assert_eq!(
             decision(first(NO_QUEUE), empty),
-            Decision::Begin,
+            StartupStep::Begin,
             "bootstrapped by an earlier release"
         );
         for found in [NO_MESSAGES, OTHERS] {
@@ -593,7 +602,7 @@ mod generation {
         assert!(
             matches!(
                 &another_broker,
-                Decision::Lose { replaced: true, why } if why.contains("never consumed from")
+                StartupStep::Lose { replaced: true, why } if why.contains("never consumed from")
             ),
             "{another_broker:?}"
         );
@@ -603,7 +612,7 @@ mod generation {
     fn an_adopted_store_may_come_from_anywhere() {
         for found in [NO_QUEUE, NO_MESSAGES, FOUNDING, OTHERS] {
             for store_status in [NONE, ANNOUNCED, PLACED] {
-                let facts = Facts {
+                let facts = StartupFacts {
                     started: false,
                     ..running(found)
                 };
@@ -612,7 +621,11 @@ mod generation {
                     ..store_status
                 };
                 let decided = decision(facts, adopted);
-                assert_eq!(decided, Decision::Adopt, "{found:?} and {store_status:?}");
+                assert_eq!(
+                    decided,
+                    StartupStep::Adopt,
+                    "{found:?} and {store_status:?}"
+                );
                 assert_eq!(decided.generation_choice(&facts), GenerationChoice::New);
             }
         }
@@ -628,7 +641,7 @@ mod generation {
             (FOUNDING, GenerationChoice::Own),
         ] {
             let facts = running(found);
-            for decided in [decision(facts, NONE), Decision::Begin] {
+            for decided in [decision(facts, NONE), StartupStep::Begin] {
                 assert_eq!(decided.generation_choice(&facts), choice, "{decided:?}");
             }
         }
@@ -654,7 +667,7 @@ mod generation {
                 GenerationChoice::New => (ANNOUNCED, NO_MESSAGES),
                 GenerationChoice::Own => panic!("{found:?}"),
             };
-            assert_eq!(decision(running(again), store_status), Decision::Consume);
+            assert_eq!(decision(running(again), store_status), StartupStep::Consume);
         }
     }
 
@@ -676,7 +689,7 @@ mod generation {
     ];
 
     /// All combinations of facts, statuses of the store, and peers, each with one of the queues.
-    fn every_case() -> impl Iterator<Item = (Facts, StoreStatus, Option<Peers>)> {
+    fn every_case() -> impl Iterator<Item = (StartupFacts, StoreStatus, Option<Peers>)> {
         let kept = |is_placed| KeptGeneration {
             generation: Generation([7; _]),
             is_placed,
@@ -693,7 +706,7 @@ mod generation {
             }
         }
         (0..3 << 14).flat_map(move |number: u32| {
-            let facts = Facts {
+            let facts = StartupFacts {
                 founded: bit(number, 0),
                 founding: bit(number, 1),
                 started: bit(number, 2),
@@ -728,12 +741,18 @@ mod generation {
             let decision = decide(&name, facts, store_status, peers.as_ref());
             let case = format!("{decision:?} of {facts:?}, {store_status:?}, {peers:?}");
             match &decision {
-                Decision::Lose { .. } => assert!(decision.may_create(), "{case}"),
-                Decision::Consume | Decision::Adopt | Decision::Begin | Decision::Await(_) => {
+                StartupStep::Lose { .. } => assert!(decision.may_create(), "{case}"),
+                StartupStep::Consume
+                | StartupStep::Adopt
+                | StartupStep::Begin
+                | StartupStep::Await(_) => {
                     assert!(facts.queues && !decision.may_create(), "{case}");
                     assert!(!facts.lost && !facts.cancelled && !facts.vanished, "{case}");
                     let mismatch = facts.generation.mismatch(store_status.generation);
-                    assert!(mismatch.is_none() || decision == Decision::Adopt, "{case}");
+                    assert!(
+                        mismatch.is_none() || decision == StartupStep::Adopt,
+                        "{case}"
+                    );
                 }
                 _ => assert!(!decision.may_create(), "{case}"),
             }
@@ -742,12 +761,12 @@ mod generation {
 
     #[test]
     fn a_loss_of_the_item_queue_leaves_the_generation_as_it_is() {
-        let facts = Facts {
+        let facts = StartupFacts {
             lost: true,
             ..running(OWN)
         };
         let lost = decision(facts, PLACED);
-        assert!(matches!(lost, Decision::Lose { .. }), "{lost:?}");
+        assert!(matches!(lost, StartupStep::Lose { .. }), "{lost:?}");
         assert_eq!(lost.generation_choice(&facts), GenerationChoice::Own);
     }
 }

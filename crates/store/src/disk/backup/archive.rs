@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::{BackupCheck, BackupError, BackupFile, EntryHead, INDEX, MAGIC, PREAMBLE_BYTES, index};
 use crate::fs::vfs::{FileId, Files, RawFile};
-use crate::util::bytes::Cursor;
+use crate::util::bytes::ByteCursor;
 use crate::{StoreError, origin};
 
 /// Bytes that are read at once to check the stream.
@@ -78,7 +78,7 @@ impl Archive {
 fn entry_at(file: &File, offset: u64) -> Option<(String, u64)> {
     let mut bytes = [0; EntryHead::BYTES];
     file.read_exact_at(&mut bytes, offset).ok()?;
-    let head = EntryHead::decode(&mut Cursor::new(&bytes))?;
+    let head = EntryHead::decode(&mut ByteCursor::new(&bytes))?;
     let name = match head.kind {
         INDEX => index::NAME.to_owned(),
         kind => BackupFile::of_entry(kind, head.number)?.name(),

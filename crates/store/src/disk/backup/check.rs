@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use super::index::Index;
+use super::index::BackupIndex;
 use super::{BackupError, BackupFile, BackupSummary};
 use crate::StoreError;
 use crate::disk::engine::recovery::recover_backup;
 use crate::disk::engine::shared::recovered::Recovered;
-use crate::disk::engine::shared::{Background, Shared};
+use crate::disk::engine::shared::{Background, SharedEngine};
 use crate::disk::run::counts::TenantsIter;
 use crate::disk::run::{Run, kinds};
 use crate::disk::{DiskOptions, DiskReader};
@@ -33,7 +33,7 @@ pub(super) fn is_damage(error: &StoreError) -> bool {
 /// Opens a backup for reading.
 pub(super) fn reader_of(
     files: &Arc<dyn Files>,
-    index: &Index,
+    index: &BackupIndex,
     options: DiskOptions,
 ) -> Result<DiskReader, StoreError> {
     let recovered = recover_backup(files, &index.manifest, &options)?;
@@ -47,7 +47,7 @@ fn reader(
 ) -> Result<DiskReader, StoreError> {
     let files = Arc::clone(files);
     let hold = Weak::new();
-    let mut shared = Shared::new(files, hold, options, recovered, Background::Threads)?;
+    let mut shared = SharedEngine::new(files, hold, options, recovered, Background::Threads)?;
     shared.is_read_only = true;
     Ok(DiskReader {
         shared: Arc::new(shared),
@@ -58,7 +58,7 @@ fn reader(
 /// [`BackupDir::has`](super::BackupDir::has) has verified the checksums of the other runs.
 pub(super) fn check(
     files: &Arc<dyn Files>,
-    index: &Index,
+    index: &BackupIndex,
     options: DiskOptions,
     received: &BTreeSet<BackupFile>,
     received_bytes: u64,

@@ -5,16 +5,16 @@
 
 use std::collections::BTreeSet;
 
-use super::index::{self, Index};
+use super::index::{self, BackupIndex};
 use super::{
     BackupError, BackupFile, BackupLabel, END, EntryHead, INDEX, MAGIC, PREAMBLE_BYTES, VERSION,
 };
-use crate::util::bytes::Cursor;
+use crate::util::bytes::ByteCursor;
 
 /// Where the files of a backup go.
 pub(super) trait Sink {
     /// The backup begins.
-    fn begin(&mut self, index: &Index) -> Result<(), BackupError>;
+    fn begin(&mut self, index: &BackupIndex) -> Result<(), BackupError>;
     /// A file begins.
     fn begin_file(&mut self, file: BackupFile) -> Result<(), BackupError>;
     /// The next bytes of that file.
@@ -42,7 +42,7 @@ pub(super) struct BackupDecoder {
     head: EntryHead,
     crc: crc32fast::Hasher,
     entries: u64,
-    index: Option<Index>,
+    index: Option<BackupIndex>,
     received: BTreeSet<BackupFile>,
 }
 
@@ -79,7 +79,7 @@ impl BackupDecoder {
     }
 
     /// The index of the whole backup, and the files that were received.
-    pub(super) fn finish(self) -> Result<(Index, BTreeSet<BackupFile>), BackupError> {
+    pub(super) fn finish(self) -> Result<(BackupIndex, BTreeSet<BackupFile>), BackupError> {
         match self.index {
             Some(index) if self.expected == Expected::Nothing => Ok((index, self.received)),
             _ => Err(BackupError::Truncated),
@@ -138,7 +138,7 @@ impl BackupDecoder {
     }
 
     fn begin(&mut self, preamble: &[u8]) -> Result<(), BackupError> {
-        let mut cursor = Cursor::new(preamble);
+        let mut cursor = ByteCursor::new(preamble);
         if cursor.array() != Some(MAGIC) {
             return Err(BackupError::NotABackup);
         }
@@ -152,7 +152,7 @@ impl BackupDecoder {
     fn begin_entry(&mut self, head: &[u8], sink: &mut dyn Sink) -> Result<(), BackupError> {
         self.crc = crc32fast::Hasher::new();
         self.crc.update(head);
-        let decoded = EntryHead::decode(&mut Cursor::new(head));
+        let decoded = EntryHead::decode(&mut ByteCursor::new(head));
         self.head = decoded.ok_or(BackupError::Malformed("an entry without a head"))?;
         let EntryHead {
             kind,
@@ -187,7 +187,7 @@ impl BackupDecoder {
         self.expected = Expected::Head;
         match self.head.kind {
             INDEX => {
-                let index = Index::decode(content);
+                let index = BackupIndex::decode(content);
                 let index = index.ok_or(BackupError::Malformed("an invalid index"))?;
                 sink.begin(&index)?;
                 self.index = Some(index);
@@ -209,7 +209,7 @@ pub struct BackupCheck {
 struct Nowhere;
 
 impl Sink for Nowhere {
-    fn begin(&mut self, _: &Index) -> Result<(), BackupError> {
+    fn begin(&mut self, _: &BackupIndex) -> Result<(), BackupError> {
         Ok(())
     }
 
@@ -237,7 +237,7 @@ impl BackupCheck {
 
     /// The backup's metadata, once its index has arrived.
     pub fn label(&self) -> Option<BackupLabel> {
-        self.decoder.index.as_ref().map(Index::label)
+        self.decoder.index.as_ref().map(BackupIndex::label)
     }
 
     /// Checks that the stream is whole.

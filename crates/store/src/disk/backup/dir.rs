@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::check::{check, is_damage};
 use super::decoder::{BackupDecoder, Sink};
 use super::encoder::BackupEncoder;
-use super::index::{self, Index};
+use super::index::{self, BackupIndex};
 use super::succession::Backup;
 use super::{BackupError, BackupFile, BackupLabel, BackupSummary};
 use crate::StoreError;
@@ -48,7 +48,7 @@ impl BackupDir {
         }
         let hold = DirLock::take(&dir)?;
         // Only now, because another process may just have replaced it.
-        let known = match Index::read(files) {
+        let known = match BackupIndex::read(files) {
             Err(error) if is_damage(&error) => Some(repair_index(files, &error)?),
             read => read?,
         };
@@ -79,7 +79,7 @@ impl BackupDir {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             dir => dir.map_err(StoreError::io("open directory", path))?,
         };
-        let Some(index) = Index::read(&dir)? else {
+        let Some(index) = BackupIndex::read(&dir)? else {
             return Ok(None);
         };
         let mut origin = origin::read(&dir)?;
@@ -191,7 +191,7 @@ impl BackupDir {
     pub fn read(path: &Path) -> Result<BackupEncoder, BackupError> {
         let dir = OpenDir::open(path, Access::ReadOnly);
         let dir = dir.map_err(StoreError::io("open directory", path))?;
-        let index = Index::read(&dir)?.ok_or_else(|| StoreError::Foreign {
+        let index = BackupIndex::read(&dir)?.ok_or_else(|| StoreError::Foreign {
             path: path.to_owned(),
             detail: "not a backup directory: it has no file BACKUP".to_owned(),
         })?;
@@ -201,8 +201,8 @@ impl BackupDir {
 
 /// Replaces a damaged index by its spare copy. Without an index, nothing would show whether the
 /// directory has changes that the service lacks.
-fn repair_index(files: &dyn Files, damage: &StoreError) -> Result<Index, StoreError> {
-    let spare = Index::read_spare(files).ok_or_else(|| StoreError::Foreign {
+fn repair_index(files: &dyn Files, damage: &StoreError) -> Result<BackupIndex, StoreError> {
+    let spare = BackupIndex::read_spare(files).ok_or_else(|| StoreError::Foreign {
         path: files.dir_path().to_owned(),
         detail: format!("{damage}; back up into a new directory"),
     })?;
@@ -214,7 +214,7 @@ fn repair_index(files: &dyn Files, damage: &StoreError) -> Result<Index, StoreEr
 /// does it.
 fn give_back_space(files: &dyn Files, error: &BackupError) {
     if matches!(error, BackupError::Store(StoreError::Full(_))) {
-        let _ = Index::read(files).and_then(|known| remove_unused(files, known.as_ref()));
+        let _ = BackupIndex::read(files).and_then(|known| remove_unused(files, known.as_ref()));
     }
 }
 
@@ -228,7 +228,7 @@ fn compare<T>(
         let dir = OpenDir::open(path, Access::ReadOnly);
         let dir = dir.map_err(StoreError::io("open directory", path))?;
         let files: Arc<dyn Files> = Arc::new(dir);
-        Ok::<_, StoreError>(Index::read(&*files)?.map(|index| (files, index)))
+        Ok::<_, StoreError>(BackupIndex::read(&*files)?.map(|index| (files, index)))
     };
     let (Some(newer), Some(older)) = (open(newer)?, open(older)?) else {
         return Ok(None);
@@ -263,8 +263,8 @@ fn is_usable(files: &dyn Files, name: &str) -> Result<bool, StoreError> {
 }
 
 /// Removes the files of a backup that `index` does not name, and their marks.
-fn remove_unused(files: &dyn Files, index: Option<&Index>) -> Result<(), StoreError> {
-    let used = index.into_iter().flat_map(Index::files);
+fn remove_unused(files: &dyn Files, index: Option<&BackupIndex>) -> Result<(), StoreError> {
+    let used = index.into_iter().flat_map(BackupIndex::files);
     let used: BTreeSet<String> = used.map(BackupFile::name).collect();
     for name in files.names()? {
         let of = name.strip_prefix(DAMAGED).unwrap_or(&name);
@@ -312,7 +312,7 @@ fn refuse_foreign_files(path: &Path, names: &[String]) -> Result<(), StoreError>
 pub(super) struct FileSink {
     pub(super) files: Arc<dyn Files>,
     /// The backup that the directory has.
-    known: Option<Index>,
+    known: Option<BackupIndex>,
     /// Whether files of the former format are of use.
     takes_former: bool,
     writing: Option<Writing>,
@@ -330,7 +330,11 @@ struct Writing {
 }
 
 impl FileSink {
-    pub(super) fn new(files: Arc<dyn Files>, known: Option<Index>, takes_former: bool) -> Self {
+    pub(super) fn new(
+        files: Arc<dyn Files>,
+        known: Option<BackupIndex>,
+        takes_former: bool,
+    ) -> Self {
         Self {
             files,
             known,
@@ -342,7 +346,7 @@ impl FileSink {
 }
 
 impl Sink for FileSink {
-    fn begin(&mut self, index: &Index) -> Result<(), BackupError> {
+    fn begin(&mut self, index: &BackupIndex) -> Result<(), BackupError> {
         if index.manifest.is_former && !self.takes_former {
             return Err(BackupError::Former);
         }
@@ -351,7 +355,7 @@ impl Sink for FileSink {
         };
         known.check_same_store(index, self.files.dir_path())?;
         // Both only grow in the history of one store.
-        let moment = |index: &Index| (index.manifest.commit, index.manifest.next_number);
+        let moment = |index: &BackupIndex| (index.manifest.commit, index.manifest.next_number);
         let before = moment(known);
         let now = moment(index);
         if now.0 < before.0 || now.1 < before.1 {
@@ -364,7 +368,7 @@ impl Sink for FileSink {
 
     fn begin_file(&mut self, file: BackupFile) -> Result<(), BackupError> {
         let name = file.name();
-        let known = self.known.iter().flat_map(Index::files);
+        let known = self.known.iter().flat_map(BackupIndex::files);
         let is_known = known.into_iter().any(|known| known == file);
         self.writing = Some(Writing {
             is_known: is_known && is_usable(&*self.files, &name)?,

@@ -7,12 +7,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::index::Index;
+use super::index::BackupIndex;
 use super::{BackupFile, CHECKPOINT, END, EPOCHS, EntryHead, INDEX, MAGIC, RUN, VERSION};
 use crate::StoreError;
 use crate::data_dir::Identity;
 use crate::disk::engine::reader::DiskReader;
-use crate::disk::engine::shared::Shared;
+use crate::disk::engine::shared::SharedEngine;
 use crate::disk::engine::unflushed::Unflushed;
 use crate::disk::files::manifest::{Manifest, RunEntry};
 use crate::disk::run::Run;
@@ -64,7 +64,7 @@ pub struct BackupEncoder {
 
 impl BackupEncoder {
     fn new(
-        index: &Index,
+        index: &BackupIndex,
         files: impl IntoIterator<Item = Result<Entry, StoreError>>,
     ) -> Result<Self, StoreError> {
         let index = index.encode()?;
@@ -94,7 +94,7 @@ impl BackupEncoder {
     }
 
     /// A whole backup from its directory.
-    pub(super) fn of_dir(files: &dyn Files, index: &Index) -> Result<Self, StoreError> {
+    pub(super) fn of_dir(files: &dyn Files, index: &BackupIndex) -> Result<Self, StoreError> {
         Self::new(index, index.files().map(|file| open(files, file)))
     }
 
@@ -166,7 +166,7 @@ impl DiskReader {
             let content = Content::Run(Arc::clone(run));
             (BackupFile::Run(run.number), content, run.disk_bytes())
         }));
-        let mut index = Index {
+        let mut index = BackupIndex {
             taken_at_ms,
             identity,
             manifest: manifest.clone(),
@@ -193,7 +193,7 @@ impl DiskReader {
 }
 
 /// Whether the files have the last commit for which a checkpoint was requested.
-fn has_checkpoint(shared: &Shared) -> Result<bool, StoreError> {
+fn has_checkpoint(shared: &SharedEngine) -> Result<bool, StoreError> {
     match wait_for_checkpoint(shared) {
         Err(error) if error.is_full() => return Ok(false),
         waited => waited?,
@@ -206,7 +206,7 @@ fn has_checkpoint(shared: &Shared) -> Result<bool, StoreError> {
 
 /// Allocates file numbers for a backup-only run and checkpoint, and persists that in the manifest.
 /// If the store reused them after a restart, its next backup would look like a fork.
-fn take_numbers(shared: &Shared) -> Result<(u64, u64), StoreError> {
+fn take_numbers(shared: &SharedEngine) -> Result<(u64, u64), StoreError> {
     let numbers = (shared.take_number()?, shared.take_number()?);
     let recorded = shared.or_in_last_reserve(|| shared.change_manifest(|_| {}).map(drop));
     match recorded {
@@ -252,7 +252,7 @@ fn open(files: &dyn Files, file: BackupFile) -> Result<Entry, StoreError> {
 }
 
 /// Waits until the flush that runs now has ended.
-fn wait_for_checkpoint(shared: &Shared) -> Result<(), StoreError> {
+fn wait_for_checkpoint(shared: &SharedEngine) -> Result<(), StoreError> {
     let mut state = shared.state();
     let awaited = state.flush.as_ref().map(|flush| flush.image.commit);
     while let Some(flush) = &state.flush

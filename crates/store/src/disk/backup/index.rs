@@ -9,14 +9,14 @@ use crate::StoreError;
 use crate::data_dir::Identity;
 use crate::disk::files::manifest::Manifest;
 use crate::fs::vfs::Files;
-use crate::util::bytes::{Format, append_checksum};
+use crate::util::bytes::{FileSignature, append_checksum};
 
 /// The name of the file in a backup directory.
 pub(super) const NAME: &str = "BACKUP";
 /// A second copy, without which one flipped bit would make all other files useless. Earlier
 /// releases ignore hidden files.
 pub(super) const SPARE: &str = ".BACKUP-spare";
-const FORMAT: Format = Format {
+const FORMAT: FileSignature = FileSignature {
     magic: b"HCBI",
     version: 1,
     what: "an index of a backup",
@@ -29,13 +29,13 @@ const NUMBER_MAX: u64 = 1 << 62;
 
 /// See the [module](super).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::disk) struct Index {
+pub(in crate::disk) struct BackupIndex {
     pub(super) taken_at_ms: u64,
     pub(super) identity: Identity,
     pub(super) manifest: Manifest,
 }
 
-impl Index {
+impl BackupIndex {
     pub(super) fn encode(&self) -> Result<Vec<u8>, StoreError> {
         let mut out = FORMAT.start();
         out.extend_from_slice(&self.taken_at_ms.to_le_bytes());

@@ -238,5 +238,5 @@ pub enum BackupError {
 /// Decodes and encodes an index, for the fuzz targets. `None` when the bytes are not one.
 #[cfg(feature = "test-util")]
 pub(super) fn index_again(bytes: &[u8]) -> Option<Vec<u8>> {
-    index::Index::decode(bytes)?.encode().ok()
+    index::BackupIndex::decode(bytes)?.encode().ok()
 }

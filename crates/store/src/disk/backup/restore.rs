@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::check::check;
 use super::decoder::BackupDecoder;
 use super::dir::FileSink;
-use super::index::Index;
+use super::index::BackupIndex;
 use super::{BackupError, BackupSummary};
 use crate::StoreError;
 use crate::data_dir::{DataDir, ExpectedOwner, LOCAL_COUNTER};
@@ -64,13 +64,13 @@ impl RestoredDir {
         let (index, _) = self.decoder.finish()?;
         let files = Arc::clone(&self.sink.files);
         let manifest = &index.manifest;
-        let check_all = |index: &Index| {
+        let check_all = |index: &BackupIndex| {
             let all = index.files().collect();
             check(&files, index, options, &all, self.sink.received_bytes)
         };
         if manifest.is_former {
             numbered_tenants::upgrade_backup(&files, &options, manifest)?;
-            let index = Index {
+            let index = BackupIndex {
                 manifest: Manifest::read(&*files)?,
                 ..index
             };

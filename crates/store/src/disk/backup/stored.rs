@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::BackupLabel;
 use super::archive::Archive;
 use super::check::reader_of;
-use super::index::{self, Index};
+use super::index::{self, BackupIndex};
 use super::restore::create_dir;
 use crate::disk::repair::examine::{Examination, examine_manifest};
 use crate::disk::repair::salvage::{Salvaged, salvage_without_journal};
@@ -22,7 +22,7 @@ pub struct StoredBackup {
     files: Arc<dyn Files>,
     /// The same files, if the backup is a single file.
     archive: Option<Arc<Archive>>,
-    index: Index,
+    index: BackupIndex,
 }
 
 impl StoredBackup {
@@ -53,11 +53,11 @@ impl StoredBackup {
                 Arc::new(dir.map_err(StoreError::io("open directory", path))?)
             }
         };
-        let index = match Index::read(&*files) {
+        let index = match BackupIndex::read(&*files) {
             Ok(index) => {
                 index.ok_or_else(|| refused("has no index of a backup; use another copy"))?
             }
-            Err(damage) => Index::read_spare(&*files).ok_or(damage)?,
+            Err(damage) => BackupIndex::read_spare(&*files).ok_or(damage)?,
         };
         if index.manifest.is_former {
             return Err(refused(
@@ -87,7 +87,10 @@ impl StoredBackup {
     pub fn examine(&self, options: &DiskOptions) -> Examination {
         let files = &self.files;
         let mut found = examine_manifest(files, &self.index.manifest, options.filters_bytes_max());
-        let damage = [Index::read(&**files).err(), origin::read(&**files).err()];
+        let damage = [
+            BackupIndex::read(&**files).err(),
+            origin::read(&**files).err(),
+        ];
         damage.iter().flatten().for_each(|error| found.note(error));
         // The stream would only report the damage of a file once more.
         let archive = self.archive.as_ref().filter(|_| found.damaged == 0);

@@ -7,11 +7,11 @@ use std::iter::Peekable;
 use std::sync::Arc;
 
 use super::check::{is_damage, reader_of};
-use super::index::Index;
+use super::index::BackupIndex;
 use super::{BackupError, BackupFile};
 use crate::data_dir::LOCAL_COUNTER;
 use crate::disk::DiskOptions;
-use crate::disk::chunk::record::Record;
+use crate::disk::chunk::record::ReadingRecord;
 use crate::fs::vfs::Files;
 use crate::state::{checkpoint, cold_epochs};
 use crate::{AllItems, Snapshot, StoreError, StoreReader};
@@ -22,7 +22,7 @@ use headcount_replication::Position;
 #[derive(Clone, Copy)]
 pub(super) struct Backup<'a> {
     pub files: &'a Arc<dyn Files>,
-    pub index: &'a Index,
+    pub index: &'a BackupIndex,
 }
 
 impl Backup<'_> {
@@ -129,13 +129,13 @@ fn contains(newer: Snapshot, older: Snapshot) -> Result<bool, StoreError> {
     }
     let id_of = |(group, hash): &Key| (TenantName::from(group.tenant()), *hash);
     let mut held = keys(newer.readings).peekable();
-    let mut record = Record::default();
+    let mut record = ReadingRecord::default();
     let mut last_id = None;
     for reading in keys(older.readings) {
         let reading = reading?;
         let id = id_of(&reading);
         if last_id.replace(id.clone()).as_ref() != Some(&id) {
-            record = Record::default();
+            record = ReadingRecord::default();
             while take_if(&mut held, |key| id_of(key) < id)?.is_some() {}
             while let Some((group, _)) = take_if(&mut held, |key| id_of(key) == id)? {
                 if let Some((version, id)) = group.reading() {

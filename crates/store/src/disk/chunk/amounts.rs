@@ -5,7 +5,7 @@
 //! An amount is a zigzag LEB128 of twice its floor, plus 1 if it has a fraction. The fraction
 //! follows as a LEB128 of 16 times its digits plus the number of its trailing zeros.
 
-use crate::util::bytes::{Cursor, put_signed, put_varint};
+use crate::util::bytes::{ByteCursor, put_signed, put_varint};
 use headcount_model::Decimal;
 
 /// Powers of 10.
@@ -33,7 +33,7 @@ pub(crate) fn put(out: &mut Vec<u8>, amount: Decimal) {
 }
 
 #[inline]
-fn take(cursor: &mut Cursor<'_>) -> Option<Decimal> {
+fn take(cursor: &mut ByteCursor<'_>) -> Option<Decimal> {
     let doubled = cursor.signed()?;
     let packed = match doubled & 1 {
         0 => 0,
@@ -75,7 +75,7 @@ pub(crate) fn split_off<'b>(bytes: &mut &'b [u8], count: usize) -> Option<&'b [u
 /// Decodes the amount with this index, and advances past it; `None` if there are fewer.
 #[inline]
 pub(crate) fn take_nth(bytes: &mut &[u8], index: usize) -> Option<Decimal> {
-    let mut cursor = Cursor::new(&bytes[length(bytes, index)?..]);
+    let mut cursor = ByteCursor::new(&bytes[length(bytes, index)?..]);
     let amount = take(&mut cursor)?;
     *bytes = cursor.take(cursor.remaining())?;
     Some(amount)
@@ -89,7 +89,7 @@ pub(crate) fn nth(mut bytes: &[u8], index: usize) -> Decimal {
 
 #[inline]
 pub(crate) fn all(bytes: &[u8]) -> impl Iterator<Item = Decimal> {
-    let mut cursor = Cursor::new(bytes);
+    let mut cursor = ByteCursor::new(bytes);
     std::iter::from_fn(move || take(&mut cursor))
 }
 

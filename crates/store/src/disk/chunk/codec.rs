@@ -29,8 +29,8 @@ use std::ops::Range;
 use super::dimensions::{Column, SplitChunk};
 use super::numbers::{self, Short, length, put_bytes};
 use super::texts::{TextEncoder, Texts};
-use super::{Chunk, Kind, Slot, meters_of, names_of, wide};
-use crate::util::bytes::{Cursor, put_varint};
+use super::{Chunk, ChunkKind, Slot, meters_of, names_of, wide};
+use crate::util::bytes::{ByteCursor, put_varint};
 use headcount_model::{DIMENSION_BYTES_MAX, STORED_DIMENSIONS_MAX, VERSION_BYTES_MAX};
 
 const MARKER: u8 = 0;
@@ -47,18 +47,18 @@ pub(crate) trait Decoder {
     type Output;
 
     /// Decodes a chunk, which has at least one row; `None` if the bytes are malformed.
-    fn decode(&self, bytes: &[u8], kind: Kind) -> Option<Self::Output>;
+    fn decode(&self, bytes: &[u8], kind: ChunkKind) -> Option<Self::Output>;
 
     /// Converts a chunk that is decoded already.
-    fn convert(&self, chunk: Chunk, kind: Kind) -> Self::Output;
+    fn convert(&self, chunk: Chunk, kind: ChunkKind) -> Self::Output;
 }
 
 /// A decoded chunk from which a reader can copy one tenant's rows.
-pub(crate) trait Part {
+pub(crate) trait DecodedChunk {
     fn part(&self, rows: Range<usize>) -> Self;
 }
 
-impl Part for Chunk {
+impl DecodedChunk for Chunk {
     fn part(&self, rows: Range<usize>) -> Self {
         let mut part = Self::default();
         rows.for_each(|at| part.push(&self.row(at)));
@@ -83,7 +83,7 @@ pub(super) fn is_legacy(bytes: &[u8]) -> bool {
 
 /// The number of rows of an encoded chunk; `None` if it is a legacy chunk or malformed.
 pub(super) fn rows_in(bytes: &[u8]) -> Option<usize> {
-    length(&mut Cursor::new(bytes.strip_prefix(&[MARKER])?))
+    length(&mut ByteCursor::new(bytes.strip_prefix(&[MARKER])?))
 }
 
 /// The coarsest unit in which all these times are whole numbers, in milliseconds.
@@ -105,7 +105,7 @@ pub(crate) struct Encoder {
 
 impl Encoder {
     /// Appends a chunk to `out`.
-    pub(crate) fn encode(&mut self, split: &SplitChunk<'_>, kind: Kind, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&mut self, split: &SplitChunk<'_>, kind: ChunkKind, out: &mut Vec<u8>) {
         let chunk = split.chunk;
         let slots = &split.chunk.slots;
         out.push(MARKER);
@@ -116,7 +116,7 @@ impl Encoder {
         self.put_times(out, slots, kind);
         self.put_numbers(out, slots.iter().map(|slot| slot.revision));
         let count = |slot: &Slot| {
-            if slot.is_first && kind == Kind::Line {
+            if slot.is_first && kind == ChunkKind::Line {
                 FIRST_VERSION
             } else {
                 slot.count
@@ -131,7 +131,7 @@ impl Encoder {
         for column in &split.columns {
             self.put_dimension(out, column);
         }
-        if kind != Kind::Summary {
+        if kind != ChunkKind::Summary {
             let ids = slots.iter().map(|slot| &chunk.texts[wide(&slot.id)]);
             self.texts.put(out, ids);
             for slot in slots.iter().filter(|slot| slot.id.is_empty()) {
@@ -146,7 +146,7 @@ impl Encoder {
         numbers::put(out, &self.numbers);
     }
 
-    fn put_times(&mut self, out: &mut Vec<u8>, slots: &[Slot], kind: Kind) {
+    fn put_times(&mut self, out: &mut Vec<u8>, slots: &[Slot], kind: ChunkKind) {
         let in_seconds = unit_of(slots.iter().map(|slot| slot.time_ms)) == SECOND_MS;
         let time = |slot: &Slot| {
             if in_seconds {
@@ -155,12 +155,12 @@ impl Encoder {
                 slot.time_ms
             }
         };
-        let is_unsorted = kind != Kind::Record && !slots.is_sorted_by_key(|slot| slot.time_ms);
+        let is_unsorted = kind != ChunkKind::Record && !slots.is_sorted_by_key(|slot| slot.time_ms);
         if is_unsorted {
             put_varint(out, UNSORTED);
         }
         put_varint(out, if in_seconds { SECOND_MS } else { 1 });
-        if kind == Kind::Record || is_unsorted {
+        if kind == ChunkKind::Record || is_unsorted {
             return self.put_numbers(out, slots.iter().map(time));
         }
         let mut previous = slots.first().map_or(0, time);
@@ -198,7 +198,7 @@ pub(super) struct FixedColumns {
 }
 
 impl FixedColumns {
-    pub(super) fn take(cursor: &mut Cursor<'_>, kind: Kind) -> Option<Self> {
+    pub(super) fn take(cursor: &mut ByteCursor<'_>, kind: ChunkKind) -> Option<Self> {
         let rows_max = cursor.remaining() + EMPTY_ROWS_MAX;
         let _marker = cursor.u8()?;
         let rows = length(cursor).filter(|rows| (1..=rows_max).contains(rows))?;
@@ -217,7 +217,7 @@ impl FixedColumns {
             counts: numbers::take_as(cursor, rows, signed)?,
             are_first: Short::from_iter(repeat_n(false, rows)),
         };
-        if kind == Kind::Line {
+        if kind == ChunkKind::Line {
             for (count, is_first) in fixed.counts.iter_mut().zip(&mut fixed.are_first) {
                 *is_first = *count == FIRST_VERSION;
                 *count += i64::from(*is_first);
@@ -227,16 +227,16 @@ impl FixedColumns {
     }
 
     /// For each shape, the number of amounts in a row.
-    pub(super) fn amounts_per_row(&self, kind: Kind) -> Short<usize> {
+    pub(super) fn amounts_per_row(&self, kind: ChunkKind) -> Short<usize> {
         let amounts = |shape| meters_of(shape).count() * kind.amounts_per_meter();
         self.shapes.iter().map(amounts).collect()
     }
 }
 
-fn take_times(cursor: &mut Cursor<'_>, rows: usize, kind: Kind) -> Option<Short<u64>> {
+fn take_times(cursor: &mut ByteCursor<'_>, rows: usize, kind: ChunkKind) -> Option<Short<u64>> {
     let (unit, are_differences) = match cursor.varint()? {
         UNSORTED => (cursor.varint()?, false),
-        unit => (unit, kind != Kind::Record),
+        unit => (unit, kind != ChunkKind::Record),
     };
     let mut last = if are_differences { cursor.varint()? } else { 0 };
     let mut times = numbers::take(cursor, rows)?;
@@ -253,7 +253,7 @@ fn take_times(cursor: &mut Cursor<'_>, rows: usize, kind: Kind) -> Option<Short<
 
 /// Decodes the column of a dimension that `rows` rows have: its texts, and an index for each row.
 pub(super) fn decode_dimension(bytes: &[u8], rows: usize) -> Option<(Texts, Short<usize>)> {
-    let cursor = &mut Cursor::new(bytes);
+    let cursor = &mut ByteCursor::new(bytes);
     let count = length(cursor).filter(|count| *count <= rows)?;
     let texts = Texts::take(cursor, count, DIMENSION_BYTES_MAX)?;
     let codes = if count == rows {
@@ -272,8 +272,8 @@ mod tests {
 
     use super::*;
     use crate::disk::chunk::ChunkRow;
-    use crate::disk::chunk::projection::{Projection, Wanted};
-    use crate::disk::chunk::record::Record;
+    use crate::disk::chunk::projection::{Projection, WantedColumns};
+    use crate::disk::chunk::record::ReadingRecord;
     use crate::disk::chunk::rows::ForLookups;
     use crate::disk::chunk::stored_record::StoredRecord;
     use crate::disk::chunk::summary::Field;
@@ -330,14 +330,14 @@ mod tests {
                 let text = if *has_text { id } else { "" };
                 chunk.push(&ChunkRow::new(ItemHash::of_id(id), text, version, &mut buffer));
             }
-            chunk.sort(Kind::Record);
-            Encoder::default().encode(&chunk.split(), Kind::Record, &mut bytes);
-            let intact = Arc::new(ForLookups.decode(&bytes, Kind::Record).expect("decoded"));
+            chunk.sort(ChunkKind::Record);
+            Encoder::default().encode(&chunk.split(), ChunkKind::Record, &mut bytes);
+            let intact = Arc::new(ForLookups.decode(&bytes, ChunkKind::Record).expect("decoded"));
             *at.get_mut(&mut bytes) = byte;
-            let damaged = ForLookups.decode(&bytes, Kind::Record).map(Arc::new);
+            let damaged = ForLookups.decode(&bytes, ChunkKind::Record).map(Arc::new);
             for hash in ('a'..='q').map(|id| ItemHash::of_id(&id.to_string())) {
                 let mut found = StoredRecord::default();
-                let mut expected = Record::default();
+                let mut expected = ReadingRecord::default();
                 chunk.rows().filter(|row| row.hash == hash).for_each(|row| expected.add_row(&row));
                 found.add_chunk(Arc::clone(&intact), None, hash).expect("intact");
                 prop_assert_eq!(found.clone().into_whole(), expected);
@@ -360,8 +360,8 @@ mod tests {
                 let count = if *count < 0 { -1 } else { 1 };
                 chunk.push(&ChunkRow { count, is_first, ..row });
             }
-            Encoder::default().encode(&chunk.split(), Kind::Line, &mut bytes);
-            let decoded = Columns::Hashes.decode(&bytes, Kind::Line).expect("decoded");
+            Encoder::default().encode(&chunk.split(), ChunkKind::Line, &mut bytes);
+            let decoded = Columns::Hashes.decode(&bytes, ChunkKind::Line).expect("decoded");
             prop_assert!(decoded.rows().eq(chunk.rows()));
             let versions = decoded.rows().map(|row| row.version());
             prop_assert!(versions.eq(rows.into_iter().map(|row| row.0)));
@@ -370,20 +370,20 @@ mod tests {
             let digest = Some(Field::Digest);
             for (field, filter) in [(value, vec![]), (value, lacks_e), (digest, vec![])] {
                 let names = vec!["e", "f", "d"];
-                let wanted = Wanted { meter: "b", names, filter, field, ..Wanted::default() };
-                let projected = wanted.decode(&bytes, Kind::Line).expect("decoded");
-                prop_assert_eq!(rows_of(&projected), rows_of(&wanted.project(&chunk, Kind::Line)));
+                let wanted = WantedColumns { meter: "b", names, filter, field, ..WantedColumns::default() };
+                let projected = wanted.decode(&bytes, ChunkKind::Line).expect("decoded");
+                prop_assert_eq!(rows_of(&projected), rows_of(&wanted.project(&chunk, ChunkKind::Line)));
                 let part = at.index(chunk.len())..chunk.len();
-                let of_part = wanted.project(&chunk.part(part.clone()), Kind::Line);
+                let of_part = wanted.project(&chunk.part(part.clone()), ChunkKind::Line);
                 prop_assert_eq!(rows_of(&projected.part(part)), rows_of(&of_part));
                 let mut damaged = bytes.clone();
                 *at.get_mut(&mut damaged) = byte;
-                wanted.decode(&damaged, Kind::Line).as_ref().map(rows_of);
+                wanted.decode(&damaged, ChunkKind::Line).as_ref().map(rows_of);
             }
             let cut = &bytes[..at.index(bytes.len())];
-            prop_assert!(Columns::Ids.decode(cut, Kind::Line).is_none());
+            prop_assert!(Columns::Ids.decode(cut, ChunkKind::Line).is_none());
             *at.get_mut(&mut bytes) = byte;
-            let damaged = Columns::Hashes.decode(&bytes, Kind::Line);
+            let damaged = Columns::Hashes.decode(&bytes, ChunkKind::Line);
             damaged.iter().flat_map(Chunk::rows).for_each(|row| _ = row.version().parts());
         }
     }

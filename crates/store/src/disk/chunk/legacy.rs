@@ -25,8 +25,8 @@
 use super::numbers::{length, take_bytes};
 use super::summary::{Detail, SummaryRange, put_fields};
 use super::texts::take_compressed;
-use super::{Chunk, ChunkRow, ID_BYTES_MAX, Kind, NO_HASH, amounts};
-use crate::util::bytes::Cursor;
+use super::{Chunk, ChunkKind, ChunkRow, ID_BYTES_MAX, NO_HASH, amounts};
+use crate::util::bytes::ByteCursor;
 use headcount_model::{Decimal, Digest, ItemHash, Labels, VERSION_BYTES_MAX, names_in};
 
 const HAS_REVISIONS: u64 = 1;
@@ -34,8 +34,8 @@ const HAS_COUNTS: u64 = 2;
 /// The minimum size of an encoded row: its dictionary index and its time.
 const ROW_BYTES_MIN: usize = 2;
 
-pub(super) fn decode(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<Chunk> {
-    let cursor = &mut Cursor::new(bytes);
+pub(super) fn decode(bytes: &[u8], kind: ChunkKind, with_ids: bool) -> Option<Chunk> {
+    let cursor = &mut ByteCursor::new(bytes);
     let rows_max = bytes.len() / ROW_BYTES_MIN;
     let count = length(cursor).filter(|rows| (1..=rows_max).contains(rows))?;
     let flags = cursor.varint()?;
@@ -73,8 +73,8 @@ pub(super) fn decode(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<Chunk> 
             }
         }
         match kind {
-            Kind::Summary => chunk.push(&upgraded_summary(row, &mut buffer)),
-            Kind::Record | Kind::Line | Kind::Pointer => chunk.push(&row),
+            ChunkKind::Summary => chunk.push(&upgraded_summary(row, &mut buffer)),
+            ChunkKind::Record | ChunkKind::Line | ChunkKind::Pointer => chunk.push(&row),
         }
         u32::try_from(chunk.texts.len()).ok()?;
     }
@@ -120,7 +120,7 @@ fn upgraded_summary<'r>(row: ChunkRow<'r>, buffer: &'r mut Vec<u8>) -> ChunkRow<
     }
 }
 
-fn take_texts(cursor: &mut Cursor<'_>, bytes_max: usize) -> Option<String> {
+fn take_texts(cursor: &mut ByteCursor<'_>, bytes_max: usize) -> Option<String> {
     let bytes = length(cursor).filter(|bytes| *bytes <= bytes_max)?;
     String::from_utf8(take_compressed(cursor, bytes)?.into_owned()).ok()
 }

@@ -45,7 +45,7 @@ pub(crate) const NO_HASH: ItemHash = ItemHash([0; _]);
 
 /// What the rows of a chunk are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ChunkKind {
     /// Versions, sorted by the hash of their id.
     Record,
     /// List entries with a sign (+1 adds, -1 cancels), sorted by time and hash.
@@ -104,8 +104,12 @@ impl SortKey {
     }
 
     #[inline]
-    pub(crate) fn of(kind: Kind, time_ms: u64, hash: ItemHash) -> Self {
-        let time_ms = if kind == Kind::Record { 0 } else { time_ms };
+    pub(crate) fn of(kind: ChunkKind, time_ms: u64, hash: ItemHash) -> Self {
+        let time_ms = if kind == ChunkKind::Record {
+            0
+        } else {
+            time_ms
+        };
         Self { time_ms, hash }
     }
 }
@@ -331,7 +335,7 @@ impl Chunk {
     }
 
     #[inline]
-    pub(crate) fn key(&self, kind: Kind, at: usize) -> SortKey {
+    pub(crate) fn key(&self, kind: ChunkKind, at: usize) -> SortKey {
         SortKey::of(kind, self.slots[at].time_ms, self.slots[at].hash)
     }
 
@@ -343,7 +347,7 @@ impl Chunk {
     /// The sort keys of the lines that are first versions.
     pub(crate) fn first_versions(&self) -> impl Iterator<Item = SortKey> {
         let first = self.slots.iter().filter(|slot| slot.is_first);
-        first.map(|slot| SortKey::of(Kind::Line, slot.time_ms, slot.hash))
+        first.map(|slot| SortKey::of(ChunkKind::Line, slot.time_ms, slot.hash))
     }
 
     /// Its distinct shapes.
@@ -365,7 +369,11 @@ impl Chunk {
     }
 
     /// The number of leading rows whose keys satisfy `is_before`. The chunk must be sorted.
-    pub(crate) fn partition_point(&self, kind: Kind, is_before: impl Fn(SortKey) -> bool) -> usize {
+    pub(crate) fn partition_point(
+        &self,
+        kind: ChunkKind,
+        is_before: impl Fn(SortKey) -> bool,
+    ) -> usize {
         self.partition_point_in(0..self.len(), kind, is_before)
     }
 
@@ -373,7 +381,7 @@ impl Chunk {
     pub(crate) fn partition_point_in(
         &self,
         rows: Range<usize>,
-        kind: Kind,
+        kind: ChunkKind,
         is_before: impl Fn(SortKey) -> bool,
     ) -> usize {
         let key = |slot: &Slot| SortKey::of(kind, slot.time_ms, slot.hash);
@@ -433,11 +441,11 @@ impl Chunk {
         named.zip(hashes).for_each(|(slot, hash)| slot.hash = hash);
     }
 
-    pub(crate) fn is_sorted(&self, kind: Kind) -> bool {
+    pub(crate) fn is_sorted(&self, kind: ChunkKind) -> bool {
         (self.slots).is_sorted_by_key(|slot| SortKey::of(kind, slot.time_ms, slot.hash))
     }
 
-    pub(crate) fn sort(&mut self, kind: Kind) {
+    pub(crate) fn sort(&mut self, kind: ChunkKind) {
         (self.slots).sort_unstable_by_key(|slot| SortKey::of(kind, slot.time_ms, slot.hash));
     }
 

@@ -11,7 +11,7 @@ use std::iter::repeat_n;
 
 use smallvec::SmallVec;
 
-use crate::util::bytes::{Cursor, put_varint};
+use crate::util::bytes::{ByteCursor, put_varint};
 
 /// A column that needs no allocation if it is short. A small tenant's chunks have a few rows, and
 /// allocating their columns would cost more than decoding them.
@@ -48,14 +48,14 @@ pub(super) fn put(out: &mut Vec<u8>, numbers: &[u64]) {
 
 /// Decodes a column of `count` numbers; `None` if the bytes are malformed.
 #[inline]
-pub(super) fn take(cursor: &mut Cursor<'_>, count: usize) -> Option<Short<u64>> {
+pub(super) fn take(cursor: &mut ByteCursor<'_>, count: usize) -> Option<Short<u64>> {
     take_as(cursor, count, |number| number)
 }
 
 /// Like `take`, and converts each number.
 #[inline]
 pub(super) fn take_as<T: Copy>(
-    cursor: &mut Cursor<'_>,
+    cursor: &mut ByteCursor<'_>,
     count: usize,
     convert: impl Fn(u64) -> T,
 ) -> Option<Short<T>> {
@@ -84,7 +84,7 @@ pub(super) fn take_as<T: Copy>(
 /// Like `take`, for lengths or indexes, which must be less than `bound`.
 #[inline]
 pub(super) fn take_below(
-    cursor: &mut Cursor<'_>,
+    cursor: &mut ByteCursor<'_>,
     count: usize,
     bound: usize,
 ) -> Option<Short<usize>> {
@@ -110,7 +110,7 @@ fn first_word(bytes: &[u8]) -> u64 {
 
 /// Decodes a LEB128 length or count.
 #[inline]
-pub(super) fn length(cursor: &mut Cursor<'_>) -> Option<usize> {
+pub(super) fn length(cursor: &mut ByteCursor<'_>) -> Option<usize> {
     u32::try_from(cursor.varint()?)
         .ok()
         .map(|length| length as usize)
@@ -118,7 +118,7 @@ pub(super) fn length(cursor: &mut Cursor<'_>) -> Option<usize> {
 
 /// Decodes a length, and takes that many bytes.
 #[inline]
-pub(super) fn take_bytes<'b>(cursor: &mut Cursor<'b>) -> Option<&'b [u8]> {
+pub(super) fn take_bytes<'b>(cursor: &mut ByteCursor<'b>) -> Option<&'b [u8]> {
     length(cursor).and_then(|bytes| cursor.take(bytes))
 }
 
@@ -143,7 +143,7 @@ mod tests {
             let numbers = Vec::from_iter(random.iter().map(near).chain(outlier));
             let mut bytes = Vec::new();
             put(&mut bytes, &numbers);
-            let mut cursor = Cursor::new(&bytes);
+            let mut cursor = ByteCursor::new(&bytes);
             prop_assert_eq!(take(&mut cursor, numbers.len()), Some(numbers.into()));
             prop_assert_eq!(cursor.remaining(), 0);
         }

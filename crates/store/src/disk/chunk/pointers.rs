@@ -11,8 +11,8 @@ use std::ops::RangeInclusive;
 
 use super::codec::{Decoder, unit_of};
 use super::numbers::{self, Short, length};
-use super::{Chunk, Kind, NO_HASH, SortKey};
-use crate::util::bytes::{Cursor, put_varint};
+use super::{Chunk, ChunkKind, NO_HASH, SortKey};
+use crate::util::bytes::{ByteCursor, put_varint};
 use headcount_model::ItemHash;
 
 /// The bits that a stored prefix has beyond those that tell its neighbours apart. With them, fewer
@@ -39,7 +39,11 @@ pub(crate) fn hashes_of(prefixes: &RangeInclusive<u32>) -> RangeInclusive<ItemHa
 
 /// The sort key of the pointers with this prefix.
 pub(crate) fn sort_key(prefix: u32) -> SortKey {
-    SortKey::of(Kind::Pointer, 0, *hashes_of(&(prefix..=prefix)).start())
+    SortKey::of(
+        ChunkKind::Pointer,
+        0,
+        *hashes_of(&(prefix..=prefix)).start(),
+    )
 }
 
 /// Says that an id whose hash has this prefix has a line at this time.
@@ -95,8 +99,8 @@ pub(crate) struct ForPointers;
 impl Decoder for ForPointers {
     type Output = Pointers;
 
-    fn decode(&self, bytes: &[u8], _: Kind) -> Option<Pointers> {
-        let cursor = &mut Cursor::new(bytes);
+    fn decode(&self, bytes: &[u8], _: ChunkKind) -> Option<Pointers> {
+        let cursor = &mut ByteCursor::new(bytes);
         let count = length(cursor).filter(|count| (1..=POINTERS_MAX).contains(count))?;
         let shift = length(cursor).filter(|shift| *shift < u32::BITS as usize)? as u32;
         let unit = cursor.varint()?;
@@ -115,7 +119,7 @@ impl Decoder for ForPointers {
     }
 
     /// No run of release 0.4 has pointers.
-    fn convert(&self, _: Chunk, _: Kind) -> Pointers {
+    fn convert(&self, _: Chunk, _: ChunkKind) -> Pointers {
         Pointers::default()
     }
 }
@@ -139,14 +143,14 @@ mod tests {
             }));
             let mut bytes = Vec::new();
             encode(&pointers, &mut bytes);
-            let decoded = ForPointers.decode(&bytes, Kind::Pointer).expect("decoded");
+            let decoded = ForPointers.decode(&bytes, ChunkKind::Pointer).expect("decoded");
             for Pointer { prefix, time_ms } in &pointers {
                 prop_assert!(decoded.times_of(&(*prefix..=*prefix)).0.contains(time_ms));
             }
             let times = Vec::from_iter(pointers.iter().map(|pointer| pointer.time_ms));
             prop_assert_eq!(decoded.times_of(&(0..=u32::MAX)), (&times[..], true));
             *at.get_mut(&mut bytes) = byte;
-            if let Some(damaged) = ForPointers.decode(&bytes, Kind::Pointer) {
+            if let Some(damaged) = ForPointers.decode(&bytes, ChunkKind::Pointer) {
                 damaged.times_of(&(7..=u32::MAX / 2));
             }
         }

@@ -8,18 +8,18 @@ use std::ops::Range;
 
 use hashbrown::HashSet;
 
-use super::codec::{Columns, Decoder, FixedColumns, Part, decode_dimension, is_legacy};
+use super::codec::{Columns, DecodedChunk, Decoder, FixedColumns, decode_dimension, is_legacy};
 use super::dimensions::{Column, Schema};
 use super::numbers::{Short, take_bytes};
 use super::summary::{Detail, Field, SummaryRange};
 use super::texts::Texts;
-use super::{Chunk, Kind, Slot, amounts, meters_of, names_of, wide};
-use crate::util::bytes::Cursor;
+use super::{Chunk, ChunkKind, Slot, amounts, meters_of, names_of, wide};
+use crate::util::bytes::ByteCursor;
 use headcount_model::{Decimal, EntryHasher, Precedence, Subset, has_mark, texts_in};
 
 /// The columns that a query needs.
 #[derive(Default)]
-pub(crate) struct Wanted<'q> {
+pub(crate) struct WantedColumns<'q> {
     pub(crate) meter: &'q str,
     /// The dimensions, each once.
     pub(crate) names: Vec<&'q str>,
@@ -87,7 +87,7 @@ pub(crate) enum Estimates {
 
 /// See the module documentation. Each column has one element per row.
 pub(crate) struct Projection {
-    pub(crate) kind: Kind,
+    pub(crate) kind: ChunkKind,
     pub(crate) times_ms: Short<u64>,
     revisions: Short<u64>,
     pub(crate) counts: Short<i64>,
@@ -98,7 +98,7 @@ pub(crate) struct Projection {
     /// Ends at the last row that [has a value](Self::has_value), and is 0 for the other rows. A
     /// negative line has the value of the line that it cancels.
     pub(crate) values: Vec<Decimal>,
-    /// In the order of [`Wanted::names`].
+    /// In the order of [`WantedColumns::names`].
     pub(crate) dimensions: Vec<Dimension>,
 }
 
@@ -113,7 +113,8 @@ impl Projection {
     #[inline]
     fn has_value(&self, at: usize) -> bool {
         let is_dropped = |dimension: &Dimension| dimension.is_dropped(at);
-        self.matches[at] && (self.kind != Kind::Summary || !self.dimensions.iter().any(is_dropped))
+        self.matches[at]
+            && (self.kind != ChunkKind::Summary || !self.dimensions.iter().any(is_dropped))
     }
 
     /// What a row adds to a sum; 0 if no field is wanted. A summary's sums have their signs
@@ -121,7 +122,7 @@ impl Projection {
     #[inline]
     pub(crate) fn signed_value(&self, at: usize) -> Decimal {
         let value = self.values.get(at).copied().unwrap_or_default();
-        if self.kind == Kind::Line && self.counts[at] < 0 {
+        if self.kind == ChunkKind::Line && self.counts[at] < 0 {
             -value
         } else {
             value
@@ -134,7 +135,7 @@ impl Projection {
     }
 }
 
-impl Part for Projection {
+impl DecodedChunk for Projection {
     fn part(&self, rows: Range<usize>) -> Self {
         // A dictionary with the texts of other tenants would be searched for each of them.
         let dimension = |whole: &Dimension| {
@@ -160,10 +161,10 @@ impl Part for Projection {
     }
 }
 
-impl Wanted<'_> {
+impl WantedColumns<'_> {
     /// Whether the values must be computed from whole rows.
-    fn hashes_rows(&self, kind: Kind) -> bool {
-        self.field == Some(Field::Digest) && kind != Kind::Summary
+    fn hashes_rows(&self, kind: ChunkKind) -> bool {
+        self.field == Some(Field::Digest) && kind != ChunkKind::Summary
     }
 
     /// Whether the subset may lack some lines of a chunk, which then are tested as whole rows.
@@ -171,25 +172,25 @@ impl Wanted<'_> {
         &self,
         mut shapes: impl Iterator<Item = &'s str>,
         revisions: &[u64],
-        kind: Kind,
+        kind: ChunkKind,
     ) -> bool {
         let may_lack = |shape: &str| {
             let (_, names) = shape.split_once('/').unwrap_or_default();
             (self.subset.may_lack_names(names))
                 && (revisions.iter()).any(|revision| self.subset.may_lack(*revision, names))
         };
-        kind == Kind::Line && !self.subset.is_all() && shapes.any(may_lack)
+        kind == ChunkKind::Line && !self.subset.is_all() && shapes.any(may_lack)
     }
 
     /// For each shape that has the meter, the index of the wanted amount.
     fn indexes<'s>(
         &self,
         shapes: impl Iterator<Item = &'s str>,
-        kind: Kind,
+        kind: ChunkKind,
     ) -> Short<Option<usize>> {
         let field = self
             .field
-            .filter(|_| kind == Kind::Summary)
+            .filter(|_| kind == ChunkKind::Summary)
             .map_or(0, |field| field as usize);
         let meters = shapes.map(|shape| meters_of(shape).position(|meter| meter == self.meter));
         meters
@@ -217,12 +218,17 @@ impl Wanted<'_> {
     }
 
     /// Projects a chunk in memory.
-    pub(crate) fn project(&self, chunk: &Chunk, kind: Kind) -> Projection {
+    pub(crate) fn project(&self, chunk: &Chunk, kind: ChunkKind) -> Projection {
         self.project_part(chunk, 0..chunk.len(), kind)
     }
 
     /// Projects some rows of a chunk in memory.
-    pub(crate) fn project_part(&self, chunk: &Chunk, part: Range<usize>, kind: Kind) -> Projection {
+    pub(crate) fn project_part(
+        &self,
+        chunk: &Chunk,
+        part: Range<usize>,
+        kind: ChunkKind,
+    ) -> Projection {
         let first = part.start;
         let part = &chunk.slots[part];
         let slots = part.iter();
@@ -273,7 +279,7 @@ impl Wanted<'_> {
 
     fn take_dimensions(
         &self,
-        cursor: &mut Cursor<'_>,
+        cursor: &mut ByteCursor<'_>,
         fixed: &FixedColumns,
     ) -> Option<Vec<Dimension>> {
         if self.names.is_empty() {
@@ -307,7 +313,7 @@ impl Wanted<'_> {
 fn estimates_of<'s>(
     shapes: impl Iterator<Item = &'s str>,
     rows: impl Iterator<Item = (usize, u64)>,
-    kind: Kind,
+    kind: ChunkKind,
 ) -> Short<Estimates> {
     let of_shape = |shape: &str| match shape.split_once('/') {
         _ if !has_mark(shape) => Estimates::None,
@@ -315,7 +321,7 @@ fn estimates_of<'s>(
         _ => Estimates::Unknown,
     };
     let of_shapes = Short::from_iter(shapes.map(of_shape));
-    if kind != Kind::Summary {
+    if kind != ChunkKind::Summary {
         return rows.map(|(shape, _)| of_shapes[shape]).collect();
     }
     let of_summary = |(shape, revision): (usize, u64)| match SummaryRange::of(0, revision) {
@@ -351,16 +357,16 @@ fn dimension_of(chunk: &Chunk, part: &[Slot], name: &str) -> Dimension {
     Dimension::new(texts, codes, is_present)
 }
 
-impl Decoder for Wanted<'_> {
+impl Decoder for WantedColumns<'_> {
     type Output = Projection;
 
-    fn decode(&self, bytes: &[u8], kind: Kind) -> Option<Projection> {
+    fn decode(&self, bytes: &[u8], kind: ChunkKind) -> Option<Projection> {
         if self.hashes_rows(kind) {
             return Some(self.project(&Columns::Ids.decode(bytes, kind)?, kind));
         } else if is_legacy(bytes) {
             return Some(self.project(&Columns::Versions.decode(bytes, kind)?, kind));
         }
-        let cursor = &mut Cursor::new(bytes);
+        let cursor = &mut ByteCursor::new(bytes);
         let fixed = FixedColumns::take(cursor, kind)?;
         let mut packed = take_bytes(cursor)?;
         if self.may_lack_lines(fixed.shapes.iter(), &fixed.revisions, kind) {
@@ -400,7 +406,7 @@ impl Decoder for Wanted<'_> {
         Some(rows)
     }
 
-    fn convert(&self, chunk: Chunk, kind: Kind) -> Projection {
+    fn convert(&self, chunk: Chunk, kind: ChunkKind) -> Projection {
         self.project(&chunk, kind)
     }
 }

@@ -19,7 +19,7 @@ use headcount_model::{
 
 /// See the module documentation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Record {
+pub(crate) struct ReadingRecord {
     id: Option<Arc<str>>,
     pub(crate) versions: Versions,
     /// Whether it has only [the part](super::stored_record) that some readings can change.
@@ -28,7 +28,7 @@ pub(crate) struct Record {
     pub(super) all_entries: Option<Arc<Vec<Version>>>,
 }
 
-impl Record {
+impl ReadingRecord {
     /// The text of its id; empty if that is not known.
     pub(crate) fn id(&self) -> &str {
         self.id.as_deref().unwrap_or_default()
@@ -123,11 +123,11 @@ impl Record {
 }
 
 /// The record of an id before and after some readings.
-pub(crate) struct Change {
+pub(crate) struct RecordChange {
     pub(crate) tenant: TenantName,
     pub(crate) hash: ItemHash,
-    pub(crate) before: Record,
-    pub(crate) after: Record,
+    pub(crate) before: ReadingRecord,
+    pub(crate) after: ReadingRecord,
     horizon: Horizon,
     effect: OnceLock<Effect>,
 }
@@ -142,11 +142,11 @@ struct Effect {
     superseded: SmallVec<Version, 1>,
 }
 
-impl Change {
+impl RecordChange {
     pub(crate) fn new(
         (tenant, hash): (TenantName, ItemHash),
-        before: Record,
-        after: Record,
+        before: ReadingRecord,
+        after: ReadingRecord,
         horizon: Horizon,
     ) -> Self {
         Self {
@@ -331,7 +331,7 @@ impl FirstVersion {
 /// A change that waits for its commit.
 pub(crate) enum StagedChange {
     First(TenantName, FirstVersion),
-    Other(Box<Change>),
+    Other(Box<RecordChange>),
 }
 
 impl StagedChange {
@@ -368,7 +368,7 @@ impl StagedChange {
     }
 
     /// Adds another part of the committed record.
-    pub(crate) fn extend(&mut self, part: &Record) {
+    pub(crate) fn extend(&mut self, part: &ReadingRecord) {
         if let Self::Other(change) = self {
             change.effect.take();
             for record in [&mut change.before, &mut change.after] {
@@ -380,7 +380,7 @@ impl StagedChange {
     }
 
     /// Edits the record that the id will have.
-    pub(crate) fn update(&mut self, horizon: Horizon, edit: impl FnOnce(&mut Record)) {
+    pub(crate) fn update(&mut self, horizon: Horizon, edit: impl FnOnce(&mut ReadingRecord)) {
         match self {
             Self::Other(change) => {
                 change.horizon = horizon;
@@ -389,11 +389,16 @@ impl StagedChange {
             }
             Self::First(tenant, first) => {
                 let (version, id) = first.texts();
-                let mut after = Record::default();
+                let mut after = ReadingRecord::default();
                 after.add(&Version::trusted(version), id);
                 edit(&mut after);
                 let id = (tenant.clone(), first.hash);
-                *self = Self::Other(Box::new(Change::new(id, Record::default(), after, horizon)));
+                *self = Self::Other(Box::new(RecordChange::new(
+                    id,
+                    ReadingRecord::default(),
+                    after,
+                    horizon,
+                )));
             }
         }
     }

@@ -10,8 +10,8 @@ use super::codec::{Columns, Decoder, FixedColumns, decode_dimension, is_legacy};
 use super::dimensions::{ColumnsOf, Schema};
 use super::numbers::{Short, take_bytes};
 use super::texts::Texts;
-use super::{Chunk, ChunkRow, ID_BYTES_MAX, Kind, NO_HASH, amounts, legacy};
-use crate::util::bytes::Cursor;
+use super::{Chunk, ChunkKind, ChunkRow, ID_BYTES_MAX, NO_HASH, amounts, legacy};
+use crate::util::bytes::ByteCursor;
 use headcount_model::{ItemHash, push_text};
 
 /// The most rows of an id that one memtable or run adds to a record at once, possibly under a lock.
@@ -35,8 +35,8 @@ pub(crate) struct AllColumns {
 impl AllColumns {
     /// Also returns the packed amounts.
     #[inline]
-    fn decode(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<(Self, &[u8])> {
-        let cursor = &mut Cursor::new(bytes);
+    fn decode(bytes: &[u8], kind: ChunkKind, with_ids: bool) -> Option<(Self, &[u8])> {
+        let cursor = &mut ByteCursor::new(bytes);
         let fixed = FixedColumns::take(cursor, kind)?;
         let packed = take_bytes(cursor)?;
         let schema = Schema::of(fixed.shapes.iter());
@@ -131,7 +131,7 @@ impl AllColumns {
     }
 }
 
-fn decode(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<Chunk> {
+fn decode(bytes: &[u8], kind: ChunkKind, with_ids: bool) -> Option<Chunk> {
     let (columns, packed) = &AllColumns::decode(bytes, kind, with_ids)?;
     let rows = columns.hashes.len();
     let mut chunk = Chunk::with_capacity(rows, columns.text_bytes(), packed.len());
@@ -145,8 +145,8 @@ fn decode(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<Chunk> {
 impl Decoder for Columns {
     type Output = Chunk;
 
-    fn decode(&self, bytes: &[u8], kind: Kind) -> Option<Chunk> {
-        let with_ids = kind != Kind::Summary && *self >= Self::Ids;
+    fn decode(&self, bytes: &[u8], kind: ChunkKind) -> Option<Chunk> {
+        let with_ids = kind != ChunkKind::Summary && *self >= Self::Ids;
         let mut chunk = if is_legacy(bytes) {
             legacy::decode(bytes, kind, with_ids)?
         } else {
@@ -158,7 +158,7 @@ impl Decoder for Columns {
         Some(chunk)
     }
 
-    fn convert(&self, chunk: Chunk, _: Kind) -> Chunk {
+    fn convert(&self, chunk: Chunk, _: ChunkKind) -> Chunk {
         chunk
     }
 }
@@ -176,7 +176,7 @@ pub(crate) enum Searchable {
 impl Decoder for ForLookups {
     type Output = Searchable;
 
-    fn decode(&self, bytes: &[u8], kind: Kind) -> Option<Searchable> {
+    fn decode(&self, bytes: &[u8], kind: ChunkKind) -> Option<Searchable> {
         if is_legacy(bytes) {
             return Columns::Hashes.decode(bytes, kind).map(Searchable::Legacy);
         }
@@ -184,7 +184,7 @@ impl Decoder for ForLookups {
         Some(Searchable::Columns(Box::new(columns), packed.to_vec()))
     }
 
-    fn convert(&self, chunk: Chunk, _: Kind) -> Searchable {
+    fn convert(&self, chunk: Chunk, _: ChunkKind) -> Searchable {
         Searchable::Legacy(chunk)
     }
 }

@@ -11,7 +11,7 @@ use std::ops::Range;
 use super::codec::{Encoder, rows_in};
 use super::numbers::{self, length};
 use super::texts::Texts;
-use crate::util::bytes::{Cursor, put_varint};
+use crate::util::bytes::{ByteCursor, put_varint};
 use headcount_model::{TENANT_CHARS_MAX, TenantName};
 
 /// The row count at which a shared chunk is full. A read of one tenant decodes the whole chunk.
@@ -32,7 +32,7 @@ impl Encoder {
 
 /// Splits a shared chunk into its tenants and its encoded rows; `None` if it is malformed.
 pub(crate) fn split(bytes: &[u8]) -> Option<(Sharers, &[u8])> {
-    let cursor = &mut Cursor::new(bytes);
+    let cursor = &mut ByteCursor::new(bytes);
     let count = length(cursor).filter(|count| (1..=bytes.len()).contains(count))?;
     let names = Texts::take(cursor, count, 4 * TENANT_CHARS_MAX)?;
     let mut sharers = Sharers::with_capacity(count);

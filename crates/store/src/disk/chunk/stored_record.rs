@@ -17,7 +17,7 @@ use std::sync::Arc;
 use hashbrown::{HashMap, HashSet};
 
 use super::entries::entries_of;
-use super::record::Record;
+use super::record::ReadingRecord;
 use super::rows::{NARROW_ROWS_MAX, Searchable};
 use super::{Chunk, ChunkRow, meters_of};
 use headcount_model::{Horizon, ItemHash, Version};
@@ -43,7 +43,7 @@ impl WideRows {
 #[derive(Clone, Default)]
 pub(crate) struct StoredRecord {
     /// The union of the rows that are not in `wide`.
-    pub(crate) narrow: Record,
+    pub(crate) narrow: ReadingRecord,
     wide: Vec<WideRows>,
 }
 
@@ -84,7 +84,7 @@ impl StoredRecord {
         self.wide.extend_from_slice(&other.wide);
     }
 
-    pub(crate) fn into_whole(self) -> Record {
+    pub(crate) fn into_whole(self) -> ReadingRecord {
         let mut record = self.narrow;
         for rows in &self.wide {
             rows.each(|row| record.add_row(row));
@@ -98,7 +98,7 @@ impl StoredRecord {
         self,
         incoming: impl Iterator<Item = (Version, &'i str)>,
         horizon: Horizon,
-    ) -> Record {
+    ) -> ReadingRecord {
         if self.is_wide() {
             self.select(&Vec::from_iter(incoming), horizon)
         } else {
@@ -107,7 +107,7 @@ impl StoredRecord {
     }
 
     #[cold]
-    fn select(mut self, incoming: &[(Version, &str)], horizon: Horizon) -> Record {
+    fn select(mut self, incoming: &[(Version, &str)], horizon: Horizon) -> ReadingRecord {
         let posted = HashSet::<_>::from_iter(incoming.iter().flat_map(|(new, _)| new.meters()));
         self.add_winners(posted.iter().copied());
         if self.narrow.versions.is_void() {
@@ -135,7 +135,7 @@ impl StoredRecord {
         self.narrow
     }
 
-    fn with_all_entries(mut self) -> Record {
+    fn with_all_entries(mut self) -> ReadingRecord {
         let mut versions = Vec::from_iter(self.narrow.versions.unordered().cloned());
         for rows in &self.wide {
             rows.each(|row| versions.push(row.version()));

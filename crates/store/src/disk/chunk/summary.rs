@@ -23,7 +23,7 @@ use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 
 use super::dimensions::SplitChunk;
-use super::{Chunk, ChunkRow, Kind, NO_HASH, amounts, meters_of, names_of};
+use super::{Chunk, ChunkKind, ChunkRow, NO_HASH, amounts, meters_of, names_of};
 use headcount_model::{Decimal, Digest, EntryHasher, has_mark, push_text, texts_in};
 
 /// The number of lines from which a summary pays off.
@@ -58,7 +58,7 @@ pub(super) fn put_fields(out: &mut Vec<u8>, sum: Decimal, max: Decimal, digest: 
     }
 }
 
-impl Kind {
+impl ChunkKind {
     pub(crate) fn amounts_per_meter(self) -> usize {
         match self {
             Self::Pointer => 0,

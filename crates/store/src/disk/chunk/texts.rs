@@ -14,7 +14,7 @@ use zstd::bulk::{Compressor, Decompressor};
 use zstd::zstd_safe::CParameter;
 
 use super::numbers::{self, Short, length, put_bytes, take_bytes};
-use crate::util::bytes::Cursor;
+use crate::util::bytes::ByteCursor;
 
 /// Fewer bytes are not worth a call of zstd, which takes microseconds to build its tables.
 const COMPRESSED_BYTES_MIN: usize = 256;
@@ -62,7 +62,11 @@ impl Texts {
     }
 
     /// Decodes `count` texts of at most `bytes_max` each; `None` if the bytes are malformed.
-    pub(super) fn take(cursor: &mut Cursor<'_>, count: usize, bytes_max: usize) -> Option<Self> {
+    pub(super) fn take(
+        cursor: &mut ByteCursor<'_>,
+        count: usize,
+        bytes_max: usize,
+    ) -> Option<Self> {
         let prefix = take_bytes(cursor)?;
         let suffix_max = bytes_max.checked_sub(prefix.len())?;
         let lengths = numbers::take_below(cursor, count, suffix_max + 1)?;
@@ -71,7 +75,7 @@ impl Texts {
             suffixes.into_owned()
         } else {
             let mut joined = Vec::with_capacity(count * prefix.len() + suffixes.len());
-            let mut suffixes = Cursor::new(&suffixes);
+            let mut suffixes = ByteCursor::new(&suffixes);
             for bytes in &lengths {
                 joined.extend_from_slice(prefix);
                 joined.extend_from_slice(suffixes.take(*bytes)?);
@@ -90,7 +94,10 @@ impl Texts {
 }
 
 /// Takes a zstd frame with its length, or a 0 and plain bytes. The result has exactly `bytes`.
-pub(super) fn take_compressed<'b>(cursor: &mut Cursor<'b>, bytes: usize) -> Option<Cow<'b, [u8]>> {
+pub(super) fn take_compressed<'b>(
+    cursor: &mut ByteCursor<'b>,
+    bytes: usize,
+) -> Option<Cow<'b, [u8]>> {
     match length(cursor)? {
         0 => cursor.take(bytes).map(Cow::Borrowed),
         frame_bytes => {

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use super::ingest_readings::IngestReadings;
-use super::shared::Shared;
+use super::shared::SharedEngine;
 use crate::disk::memtable::sorting::sort_keys;
 use crate::disk::run::filters::RunFilter;
 use crate::disk::run::lookup::AskedTenant;
-use crate::disk::run::merge_iter::{KEYS_AT_ONCE, MergeIter, Source};
+use crate::disk::run::merge_iter::{KEYS_AT_ONCE, KeySource, MergeIter};
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run};
 use crate::{KEY_BYTES, Key, StoreError, TenantNumber};
@@ -89,7 +89,11 @@ impl IngestKeys {
     }
 
     /// Adds keys that the store does not have.
-    pub(crate) fn push(&mut self, shared: &Shared, keys: &KeyBuffer) -> Result<(), StoreError> {
+    pub(crate) fn push(
+        &mut self,
+        shared: &SharedEngine,
+        keys: &KeyBuffer,
+    ) -> Result<(), StoreError> {
         let mut groups = keys.groups();
         groups.try_for_each(|(group, hashes)| self.push_absent(shared, group, &hashes))
     }
@@ -97,7 +101,7 @@ impl IngestKeys {
     /// Adds keys of a tenant that the store does not have.
     pub(crate) fn push_absent(
         &mut self,
-        shared: &Shared,
+        shared: &SharedEngine,
         group: &GroupName,
         hashes: &[ItemHash],
     ) -> Result<(), StoreError> {
@@ -112,7 +116,7 @@ impl IngestKeys {
     }
 
     /// Writes the keys in memory as a run.
-    fn spill(&mut self, shared: &Shared) -> Result<(), StoreError> {
+    fn spill(&mut self, shared: &SharedEngine) -> Result<(), StoreError> {
         let KeyBuffer { tenants, keys, .. } = std::mem::take(&mut self.absent);
         if keys.is_empty() {
             return Ok(());
@@ -130,33 +134,33 @@ impl IngestKeys {
         Ok(())
     }
 
-    fn add(&mut self, shared: &Shared, run: Run) {
+    fn add(&mut self, shared: &SharedEngine, run: Run) {
         // The last user removes the file. If the machine dies first, the next opening removes it.
         run.retire();
         shared.add_ingest_bytes(run.disk_bytes());
         self.runs.push(Arc::new(run));
     }
 
-    fn merge_smaller(&mut self, shared: &Shared) -> Result<(), StoreError> {
+    fn merge_smaller(&mut self, shared: &SharedEngine) -> Result<(), StoreError> {
         self.runs.sort_by_key(|run| run.keys);
         let larger = self.runs.split_off(self.runs.len() / 2);
         let smaller = std::mem::replace(&mut self.runs, larger);
         shared.remove_ingest_bytes(smaller.iter().map(|run| run.disk_bytes()).sum());
-        let mut merged = MergeIter::union(smaller.into_iter().map(Source::run).collect())?;
+        let mut merged = MergeIter::union(smaller.into_iter().map(KeySource::run).collect())?;
         let run = write(shared, |writer| copy(&mut merged, writer))?;
         self.add(shared, run);
         Ok(())
     }
 
     /// The keys of the ingest, ascending, each once. All have been looked up before.
-    pub(crate) fn stream(&mut self, shared: &Shared) -> Result<MergeIter, StoreError> {
+    pub(crate) fn stream(&mut self, shared: &SharedEngine) -> Result<MergeIter, StoreError> {
         self.spill(shared)?;
         MergeIter::union(self.sources())
     }
 
     /// The keys of the ingest as merge sources. Valid once a [stream](Self::stream) has begun.
-    pub(crate) fn sources(&self) -> Vec<Source> {
-        self.runs.iter().cloned().map(Source::run).collect()
+    pub(crate) fn sources(&self) -> Vec<KeySource> {
+        self.runs.iter().cloned().map(KeySource::run).collect()
     }
 
     /// Upper bound for the number of keys of the ingest.
@@ -170,20 +174,20 @@ impl IngestKeys {
     }
 
     /// Drops the runs, which removes their files, and their part of the statistics.
-    pub(crate) fn remove_files(self, shared: &Shared) {
+    pub(crate) fn remove_files(self, shared: &SharedEngine) {
         let bytes = self.runs.iter().map(|run| run.disk_bytes()).sum();
         shared.remove_ingest_bytes(bytes);
     }
 
     /// Removes the files of the open ingest, and wakes a purge that waits for the ingest to end.
-    pub(crate) fn forget(self, shared: &Shared) {
+    pub(crate) fn forget(self, shared: &SharedEngine) {
         self.remove_files(shared);
         note_ingest_ended(shared);
     }
 }
 
 /// Wakes a purge that waits for an ingest. The ingest's files must be removed by now.
-fn note_ingest_ended(shared: &Shared) {
+fn note_ingest_ended(shared: &SharedEngine) {
     if std::mem::take(&mut shared.state().purge.awaits_ingest) {
         shared.notify();
     }
@@ -192,7 +196,7 @@ fn note_ingest_ended(shared: &Shared) {
 /// Writes a run with the keys that `push` adds. It needs no filter, because it is only read from
 /// start to end.
 fn write(
-    shared: &Shared,
+    shared: &SharedEngine,
     push: impl FnOnce(&mut RunWriter) -> Result<(), StoreError>,
 ) -> Result<Run, StoreError> {
     let files = Arc::clone(&shared.files);

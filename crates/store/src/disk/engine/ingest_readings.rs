@@ -2,9 +2,9 @@
 //!
 //! Invariant: a reading's effect is computed against all memtables and runs of the store.
 
-use super::shared::Shared;
-use crate::disk::chunk::record::{Change, Record};
-use crate::disk::meters::facts::{Fact, Facts};
+use super::shared::SharedEngine;
+use crate::disk::chunk::record::{ReadingRecord, RecordChange};
+use crate::disk::meters::facts::{Fact, IdFacts};
 use crate::disk::meters::lookup::RecordLookup;
 use crate::disk::meters::records::IdRecord;
 use crate::disk::meters::spill::{Spill, SpillConfig};
@@ -27,7 +27,7 @@ pub(crate) struct IngestReadings {
 impl IngestReadings {
     pub(super) fn push(
         &mut self,
-        shared: &Shared,
+        shared: &SharedEngine,
         group: &GroupName,
         hashes: &[ItemHash],
     ) -> Result<(), StoreError> {
@@ -41,10 +41,10 @@ impl IngestReadings {
         Ok(())
     }
 
-    fn look_up(&mut self, shared: &Shared) -> Result<(), StoreError> {
+    fn look_up(&mut self, shared: &SharedEngine) -> Result<(), StoreError> {
         let arrived = std::mem::take(&mut self.arrived);
         let version = shared.version();
-        let facts = Facts::new(arrived.iter().map(|(group, hash)| (group, *hash)));
+        let facts = IdFacts::new(arrived.iter().map(|(group, hash)| (group, *hash)));
         let mut lookup = RecordLookup::new(&version.runs);
         let horizon = shared.committed.read().horizon();
         for facts in facts.by_id() {
@@ -53,7 +53,7 @@ impl IngestReadings {
             let stored = version.with_memtables(|all| lookup.find(all, tenant, hash))?;
             // Keeping a redundant void costs less than building a wide record to find out.
             let stored = if stored.is_wide() && facts.all.iter().any(Fact::is_void) {
-                Record::default()
+                ReadingRecord::default()
             } else {
                 facts.part_of(stored, horizon)
             };
@@ -69,7 +69,7 @@ impl IngestReadings {
     /// `committed` includes the ingested keys.
     pub(super) fn changes(
         mut self,
-        shared: &Shared,
+        shared: &SharedEngine,
         committed: &CommittedState,
     ) -> Result<Spill, StoreError> {
         self.look_up(shared)?;
@@ -97,7 +97,7 @@ impl IngestReadings {
                     after.accept(version, record.id(), horizon);
                 }
                 if after != before {
-                    let change = Change::new((tenant, hash), before, after, horizon);
+                    let change = RecordChange::new((tenant, hash), before, after, horizon);
                     changes.memory.apply(&change);
                     shared.flush_if_full(&mut changes)?;
                 }
@@ -107,7 +107,7 @@ impl IngestReadings {
     }
 }
 
-impl Shared {
+impl SharedEngine {
     /// Flushes the in-memory part of `spill` to a run if it exceeds its limit.
     fn flush_if_full(&self, spill: &mut Spill) -> Result<(), StoreError> {
         spill.flush_if_full(&SpillConfig {

@@ -20,7 +20,7 @@ use crate::disk::files::generation;
 use crate::disk::files::journal::{self, Journal, SegmentReader};
 use crate::disk::files::manifest::{self, Manifest};
 use crate::disk::memtable::Memtable;
-use crate::disk::meters::facts::Facts;
+use crate::disk::meters::facts::IdFacts;
 use crate::disk::meters::lookup::RecordLookup;
 use crate::disk::run::filters::Filters;
 use crate::disk::run::{Run, kinds};
@@ -419,19 +419,19 @@ impl<'r> Replay<'r> {
         let (later, now): (Vec<_>, Vec<_>) =
             (readings.iter()).partition(|(_, hash)| self.deferred.wide_ids.contains(hash));
         self.deferred.readings.extend(later.into_iter().cloned());
-        self.apply_facts(&Facts::new(
+        self.apply_facts(&IdFacts::new(
             now.into_iter().map(|(group, hash)| (group, *hash)),
         ))
     }
 
     fn apply_deferred(&mut self) -> Result<(), StoreError> {
         let readings = std::mem::take(&mut self.deferred.readings);
-        self.apply_facts(&Facts::new(
+        self.apply_facts(&IdFacts::new(
             readings.iter().map(|(group, hash)| (group, *hash)),
         ))
     }
 
-    fn apply_facts(&mut self, facts: &Facts<'_>) -> Result<(), StoreError> {
+    fn apply_facts(&mut self, facts: &IdFacts<'_>) -> Result<(), StoreError> {
         let horizon = self.deferred.horizon;
         let with_lines = self.deferred.with_lines;
         // Older records are needed only to derive lines.

@@ -9,14 +9,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::shared::Shared;
+use super::shared::SharedEngine;
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::memtable::ledger::Ledger;
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::meters::write::Inputs;
 use crate::disk::run::Run;
 use crate::disk::run::filters::Filters;
-use crate::disk::run::merge_iter::{MergeIter, Source};
+use crate::disk::run::merge_iter::{KeySource, MergeIter};
 use crate::disk::run::writer::RunWriter;
 use crate::disk::{FLUSH_BYTES, RUN_KEY_BYTES_MAX};
 use crate::fs::vfs::Files;
@@ -41,7 +41,7 @@ pub(crate) struct Unflushed {
 
 impl Unflushed {
     /// Captures the unflushed data as of the last commit.
-    pub(crate) fn of(shared: &Shared) -> Self {
+    pub(crate) fn of(shared: &SharedEngine) -> Self {
         let committed = shared.committed.read();
         let version = shared.version();
         let sample = size_of_val(committed.distinct_tenants().hashes()) as u64;
@@ -88,7 +88,7 @@ impl Unflushed {
         if self.keys == 0 && self.meters.iter().all(Excerpt::is_empty) {
             return Ok(None);
         }
-        let sorted = |view: &MemtableView| Source::memory(view.sorted());
+        let sorted = |view: &MemtableView| KeySource::memory(view.sorted());
         let mut merged = MergeIter::new(self.memtables.iter().map(sorted).collect())?;
         let mut writer = RunWriter::create(files, number, filters.make(self.keys))?;
         let mut hashes = Vec::new();

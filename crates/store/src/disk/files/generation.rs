@@ -8,12 +8,12 @@
 
 use crate::StoreError;
 use crate::fs::vfs::Files;
-use crate::util::bytes::{Format, append_checksum};
+use crate::util::bytes::{FileSignature, append_checksum};
 use headcount_replication::{Generation, KeptGeneration};
 
 /// The name of the file.
 pub(crate) const NAME: &str = "GENERATION";
-const FORMAT: Format = Format {
+const FORMAT: FileSignature = FileSignature {
     magic: b"HCGN",
     version: 1,
     what: "a generation",

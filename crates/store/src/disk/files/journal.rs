@@ -18,12 +18,12 @@
 use super::record::{self, ALIGN_BYTES, Commit, RecordHead};
 use crate::fs::vfs::{DiskFile, FileId, Files, TEMPORARY};
 use crate::state::earliest::Earliest;
-use crate::util::bytes::{Format, append_checksum, layout};
+use crate::util::bytes::{FileSignature, append_checksum, layout};
 use crate::util::hash::random;
 use crate::{Key, StoreError, WriteBatch};
 
 /// Version 2: the numbers of tenants are those of the segment.
-pub(crate) const FORMAT: Format = Format {
+pub(crate) const FORMAT: FileSignature = FileSignature {
     magic: b"HCJS",
     version: 2,
     what: "a journal segment",
@@ -289,7 +289,7 @@ impl SegmentReader {
     pub(crate) fn open_as(
         files: &dyn Files,
         segment: u64,
-        format: &Format,
+        format: &FileSignature,
     ) -> Result<Self, StoreError> {
         let file = files.open_file(&name(segment))?;
         let len = file.len()?;

@@ -16,49 +16,49 @@
 use crate::StoreError;
 use crate::disk::run::Run;
 use crate::fs::vfs::Files;
-use crate::util::bytes::{Format, append_checksum, layout};
+use crate::util::bytes::{FileSignature, append_checksum, layout};
 use headcount_model::{GroupKind, Horizon, SolePartition};
 
 /// The name of the file.
 pub(crate) use crate::data_dir::MANIFEST as NAME;
 /// Version 2: tenants are in runs, and checkpoints have none.
-const FORMAT: Format = Format {
+const FORMAT: FileSignature = FileSignature {
     magic: b"HCMF",
     version: 2,
     what: "a manifest",
 };
 /// Version 3: there is a file of cold epochs.
-const WITH_EPOCHS: Format = Format {
+const WITH_EPOCHS: FileSignature = FileSignature {
     version: 3,
     ..FORMAT
 };
 /// Version 4: runs and journal may have sightings, which earlier releases would take for damage.
-const WITH_SIGHTINGS: Format = Format {
+const WITH_SIGHTINGS: FileSignature = FileSignature {
     version: 4,
     ..FORMAT
 };
 /// Version 5: they may also have voids and marks, and the totals are read from the runs.
-const WITH_DELETIONS: Format = Format {
+const WITH_DELETIONS: FileSignature = FileSignature {
     version: 5,
     ..FORMAT
 };
 /// Version 6: runs have ledger rows, and journal records have the data to replay them.
-const WITH_LEDGER: Format = Format {
+const WITH_LEDGER: FileSignature = FileSignature {
     version: 6,
     ..FORMAT
 };
 /// Version 7: readings are in chunks, and have lines.
-const WITH_LINES: Format = Format {
+const WITH_LINES: FileSignature = FileSignature {
     version: 7,
     ..FORMAT
 };
 /// Version 8: runs and journal may have a horizon.
-const WITH_HORIZON: Format = Format {
+const WITH_HORIZON: FileSignature = FileSignature {
     version: 8,
     ..FORMAT
 };
 /// Version 9: readings may be provisional, which earlier releases would rank as other readings.
-const WITH_RESERVATIONS: Format = Format {
+const WITH_RESERVATIONS: FileSignature = FileSignature {
     version: 9,
     ..FORMAT
 };
@@ -66,12 +66,12 @@ const WITH_RESERVATIONS: Format = Format {
 const NOT_DERIVED: u64 = u64::MAX;
 /// The format of stores and backups that wait for their
 /// [upgrade](crate::disk::engine::migrations::numbered_tenants).
-const FORMER: Format = Format {
+const FORMER: FileSignature = FileSignature {
     version: 1,
     ..FORMAT
 };
 /// All versions, in ascending order.
-const FORMATS: [Format; 9] = [
+const FORMATS: [FileSignature; 9] = [
     FORMER,
     FORMAT,
     WITH_EPOCHS,

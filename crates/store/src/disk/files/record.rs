@@ -16,8 +16,8 @@
 //! Zeros follow up to a multiple of [`ALIGN_BYTES`].
 
 use crate::state::earliest::{Earliest, facts};
-use crate::state::tenants::Tenants;
-use crate::util::bytes::{Cursor, layout};
+use crate::state::tenants::TenantTable;
+use crate::util::bytes::{ByteCursor, layout};
 use crate::{KEY_BYTES, Key, TenantNumber, WriteBatch};
 use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash, SolePartition};
 use headcount_replication::{BatchId, Epoch};
@@ -65,7 +65,7 @@ impl RecordHead {
 
     /// Decodes a whole header. Returns `None` if `bytes` are not a valid one.
     pub(crate) fn unseal(bytes: &[u8; HEAD_BYTES]) -> Option<Self> {
-        let mut cursor = Cursor::checked(bytes)?;
+        let mut cursor = ByteCursor::checked(bytes)?;
         cursor.array().filter(|magic| *magic == MAGIC)?;
         Self::decode(&mut cursor)
     }
@@ -158,7 +158,7 @@ pub(crate) struct Commit {
 impl Commit {
     /// Decodes a payload. Returns `None` if it is invalid.
     pub(crate) fn decode(payload: &[u8]) -> Option<Self> {
-        let mut cursor = Cursor::new(payload);
+        let mut cursor = ByteCursor::new(payload);
         let complete = match cursor.u8()? {
             0 => None,
             1 => Some(false),
@@ -208,7 +208,7 @@ impl Commit {
     /// if a field is invalid. `numbers` has the numbers of the tenants of the segment so far.
     pub(crate) fn stage(
         &self,
-        tenants: &Tenants,
+        tenants: &TenantTable,
         numbers: &mut Vec<TenantNumber>,
     ) -> Option<(WriteBatch, Vec<Key>)> {
         let mut staged = WriteBatch::default();
@@ -249,7 +249,7 @@ fn encode_name(out: &mut Vec<u8>, group: &GroupName) {
 }
 
 /// Decodes a tenant name with its length before it.
-pub(crate) fn decode_name(cursor: &mut Cursor<'_>) -> Option<GroupName> {
+pub(crate) fn decode_name(cursor: &mut ByteCursor<'_>) -> Option<GroupName> {
     let bytes = usize::from(cursor.u16()?);
     GroupName::new(std::str::from_utf8(cursor.take(bytes)?).ok()?).ok()
 }
@@ -269,7 +269,7 @@ mod tests {
         )
             .prop_map(|(names, records, complete, keys)| {
                 let mut staged = WriteBatch::default();
-                let committed = Tenants::with_capacity(0);
+                let committed = TenantTable::with_capacity(0);
                 for name in names {
                     let name = GroupName::new(&name).expect("valid");
                     staged.number_or_new(&committed, &name).expect("few");
@@ -320,7 +320,7 @@ mod tests {
         #[test]
         fn any_payload_is_read_without_a_panic(bytes in prop::collection::vec(0_u8..4, 0..100)) {
             if let Some(commit) = Commit::decode(&bytes) {
-                let committed = Tenants::with_capacity(0);
+                let committed = TenantTable::with_capacity(0);
                 let _ = commit.stage(&committed, &mut Vec::new());
             }
         }

@@ -18,7 +18,7 @@ use crate::StoreError;
 use crate::disk::memtable::Memtable;
 use crate::disk::run::Run;
 use crate::disk::run::counts::LoadedBlock;
-use crate::disk::run::row::Row;
+use crate::disk::run::row::RunRow;
 use crate::disk::run::row_reader::RowReader;
 use crate::state::earliest::Earliest;
 use headcount_model::{CheckedTenant, GroupName, Quarter};
@@ -110,7 +110,7 @@ impl DatedTenants {
 
 fn key_of_total(tenant: CheckedTenant<'_>, quarter: Quarter) -> Vec<u8> {
     let mut key = Vec::new();
-    Row::Total(quarter, 0).put_key(tenant.as_str().as_bytes(), &mut key);
+    RunRow::Total(quarter, 0).put_key(tenant.as_str().as_bytes(), &mut key);
     key
 }
 
@@ -140,7 +140,7 @@ fn prove(
     for run in runs.iter().filter(|run| run.has_rows()) {
         let mut reader = RowReader::new(run, 1);
         reader.seek(&key_of_total(tenant, Quarter::FIRST))?;
-        while let Some((of, Row::Total(quarter, ids))) = reader.row()?
+        while let Some((of, RunRow::Total(quarter, ids))) = reader.row()?
             && of == tenant.as_str().as_bytes()
         {
             add(quarter, ids);

@@ -12,10 +12,10 @@ use super::lookup::{LedgerLookup, find};
 use crate::StoreError;
 use crate::disk::run::Run;
 use crate::disk::run::block::number;
-use crate::disk::run::merge_iter::{MergeIter, Source};
-use crate::disk::run::row::Row;
+use crate::disk::run::merge_iter::{KeySource, MergeIter};
+use crate::disk::run::row::RunRow;
 use crate::disk::run::writer::RunWriter;
-use crate::disk::sorter::{Record, Sorter};
+use crate::disk::sorter::{HashSorter, NumberedHash};
 use crate::state::earliest::Earliest;
 use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, TenantName};
 
@@ -23,9 +23,9 @@ use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, TenantName}
 pub(crate) const ALL_HASHES: Range<u128> = 0..1 << 96;
 
 /// Keys from which rows are derived.
-pub(crate) struct Facts<'f> {
+pub(crate) struct LedgerKeys<'f> {
     /// Opens the key sources. Called twice, because voids and sightings are read side by side.
-    pub(crate) sources: &'f dyn Fn() -> Vec<Source>,
+    pub(crate) sources: &'f dyn Fn() -> Vec<KeySource>,
     pub(crate) erased: &'f ErasedTenants,
     /// Gets the number of keys that were read since its last call.
     pub(crate) progress: &'f dyn Fn(usize),
@@ -40,7 +40,7 @@ struct OfKind {
 }
 
 impl OfKind {
-    fn new(kind: GroupKind, sources: Vec<Source>) -> Result<Self, StoreError> {
+    fn new(kind: GroupKind, sources: Vec<KeySource>) -> Result<Self, StoreError> {
         let merged = MergeIter::union(sources)?;
         let group = None;
         let hashes = Vec::new();
@@ -69,14 +69,14 @@ impl OfKind {
     }
 }
 
-impl Facts<'_> {
+impl LedgerKeys<'_> {
     /// Passes the ids in `slice` to `take` in batches, ascending by tenant and hash. Each id is
     /// tagged with the minimum `Earliest` of its voids and sightings.
     pub(crate) fn each_id(
         &self,
         slice: &Range<u128>,
-        sorter: &mut Sorter,
-        mut take: impl FnMut(&TenantName, &[Record]) -> Result<(), StoreError>,
+        sorter: &mut HashSorter,
+        mut take: impl FnMut(&TenantName, &[NumberedHash]) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let voids = OfKind::new(GroupKind::Voids, (self.sources)())?;
         let mut kinds = [voids, OfKind::new(GroupKind::Sightings, (self.sources)())?];
@@ -110,13 +110,13 @@ impl Facts<'_> {
     pub(crate) fn write_rows(
         &self,
         runs: &[Arc<Run>],
-        sorter: &mut Sorter,
+        sorter: &mut HashSorter,
         output: &mut RunWriter,
     ) -> Result<(), StoreError> {
         let mut present = TenantName::least();
         let mut totals = BTreeMap::new();
         let end_tenant = |tenant: &TenantName, totals: BTreeMap<_, _>, output: &mut RunWriter| {
-            let mut rows = totals.into_iter().map(|(at, ids)| Row::Total(at, ids));
+            let mut rows = totals.into_iter().map(|(at, ids)| RunRow::Total(at, ids));
             rows.try_for_each(|row| output.push_row(tenant.as_str().as_bytes(), row))
         };
         self.each_id(&ALL_HASHES, sorter, |tenant, ids| {
@@ -134,7 +134,7 @@ impl Facts<'_> {
             for id in ids {
                 let add = |quarter, ids| *totals.entry(quarter).or_default() += ids;
                 if id.stored.yields_to(id.incoming, add) {
-                    output.push_row(id.tenant.as_bytes(), Row::Id(id.hash, id.incoming))?;
+                    output.push_row(id.tenant.as_bytes(), RunRow::Id(id.hash, id.incoming))?;
                 }
             }
             Ok(())

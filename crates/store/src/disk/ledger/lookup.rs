@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::StoreError;
 use crate::disk::run::Run;
 use crate::disk::run::filter::Fingerprint;
-use crate::disk::run::row::Row;
+use crate::disk::run::row::RunRow;
 use crate::disk::run::row_reader::RowReader;
 use crate::state::earliest::Earliest;
 use crate::util::hash::{STORED_SEEDS, name_hash};
@@ -48,10 +48,10 @@ pub(crate) fn find(runs: &[Arc<Run>], ids: &mut [LedgerLookup<'_>]) -> Result<()
             for at in indexes {
                 let id = &mut *open[*at].1;
                 if id.incoming < id.stored {
-                    Row::Id(id.hash, id.incoming).put_key(id.tenant.as_bytes(), &mut key);
+                    RunRow::Id(id.hash, id.incoming).put_key(id.tenant.as_bytes(), &mut key);
                     reader.seek(&key)?;
                     let is_found = reader.bytes().is_some_and(|(found, _)| found == key);
-                    if let Some((_, Row::Id(_, value))) = reader.row()?.filter(|_| is_found) {
+                    if let Some((_, RunRow::Id(_, value))) = reader.row()?.filter(|_| is_found) {
                         id.stored = id.stored.min(value);
                     }
                 }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use crate::StoreError;
 use crate::disk::memtable::ledger::Ledger;
 use crate::disk::run::Run;
-use crate::disk::run::row::Row;
+use crate::disk::run::row::RunRow;
 use crate::disk::run::row_reader::RowReader;
 use crate::usage::UsageOf;
 use headcount_model::{Quarter, Usage};
@@ -51,9 +51,9 @@ impl NewIds {
         let mut key = Vec::new();
         for (tenant, sums) in tenants.iter().zip(self.sums.chunks_mut(period.buckets())) {
             let tenant = tenant.as_str().as_bytes();
-            Row::Total(self.range.start, 0).put_key(tenant, &mut key);
+            RunRow::Total(self.range.start, 0).put_key(tenant, &mut key);
             reader.seek(&key)?;
-            while let Some((of, Row::Total(quarter, ids))) = reader.row()?
+            while let Some((of, RunRow::Total(quarter, ids))) = reader.row()?
                 && of == tenant
                 && self.range.contains(&quarter)
             {

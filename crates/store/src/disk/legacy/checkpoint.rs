@@ -12,12 +12,12 @@ use crate::disk::files::record::decode_name;
 use crate::fs::vfs::Files;
 use crate::state::checkpoint::{decode_epoch, name, read_head};
 use crate::state::frames::{self, FrameReader};
-use crate::util::bytes::{Cursor, Format};
+use crate::util::bytes::{ByteCursor, FileSignature};
 use crate::{StoreError, TenantNumber};
 use headcount_model::GroupName;
 use headcount_replication::Position;
 
-const FORMAT: Format = Format {
+const FORMAT: FileSignature = FileSignature {
     version: 1,
     ..frames::FORMAT
 };
@@ -30,7 +30,7 @@ pub(crate) fn read(files: &dyn Files, manifest: &Manifest) -> Result<LegacyState
     let mut items = 0_u64;
     let mut position = Position::default();
     while frames.load()? {
-        let mut cursor = Cursor::new(&frames.frame);
+        let mut cursor = ByteCursor::new(&frames.frame);
         while cursor.remaining() > 0 {
             let read = if tenants < head.tenants {
                 tenant(&mut cursor).map(|(_, count)| {
@@ -64,7 +64,7 @@ fn open(files: &dyn Files, manifest: &Manifest) -> Result<FrameReader, StoreErro
 }
 
 /// The names of tenants for ascending numbers. It holds one frame of the checkpoint.
-pub(crate) struct Names<'a> {
+pub(crate) struct NumberedNames<'a> {
     store: &'a LegacyState,
     /// `None` if the store has no checkpoint.
     frames: Option<FrameReader>,
@@ -73,7 +73,7 @@ pub(crate) struct Names<'a> {
     first: usize,
 }
 
-impl<'a> Names<'a> {
+impl<'a> NumberedNames<'a> {
     /// Starts at the first tenant of `store`, which is that of `manifest`.
     pub(crate) fn open(
         files: &dyn Files,
@@ -104,7 +104,7 @@ impl<'a> Names<'a> {
         while number >= self.first + self.names.len() && frames.load()? {
             self.first += self.names.len();
             self.names.clear();
-            let mut cursor = Cursor::new(&frames.frame);
+            let mut cursor = ByteCursor::new(&frames.frame);
             while cursor.remaining() > 0 && self.first + self.names.len() < tenants {
                 let read = tenant(&mut cursor);
                 let (name, _) = read.ok_or_else(|| frames.bad("a frame has an invalid field"))?;
@@ -117,7 +117,7 @@ impl<'a> Names<'a> {
 }
 
 /// Decodes a tenant with its count.
-fn tenant(cursor: &mut Cursor<'_>) -> Option<(GroupName, u64)> {
+fn tenant(cursor: &mut ByteCursor<'_>) -> Option<(GroupName, u64)> {
     Some((decode_name(cursor)?, cursor.varint()?))
 }
 
@@ -169,7 +169,7 @@ mod tests {
         store.journal_tenants.push(tenant_name(TENANTS));
         // A run may lack any tenant, and all of a frame.
         for step in [1, 15_000] {
-            let mut names = Names::open(&files, &manifest, &store).expect("intact");
+            let mut names = NumberedNames::open(&files, &manifest, &store).expect("intact");
             for number in (0..=TENANTS).step_by(step).flat_map(|number| [number; 2]) {
                 let name = names.get(TenantNumber(number)).expect("intact");
                 assert_eq!(name, Some(&tenant_name(number)));

@@ -12,11 +12,11 @@ use crate::disk::files::manifest::RunEntry;
 use crate::disk::run;
 use crate::disk::run::block::{BLOCK_BYTES, is_intact};
 use crate::fs::vfs::{DiskFile, Files};
-use crate::util::bytes::{Cursor, Format, layout};
+use crate::util::bytes::{ByteCursor, FileSignature, layout};
 use crate::{StoreError, TenantNumber};
 use headcount_model::{ITEM_HASH_BYTES, ItemHash};
 
-const FORMAT: Format = Format {
+const FORMAT: FileSignature = FileSignature {
     version: 2,
     ..run::head::FORMAT
 };
@@ -49,7 +49,7 @@ impl LegacyRun {
         let foot_at = file.len()?.saturating_sub(FOOT_BYTES as u64);
         let mut bytes = [0; FOOT_BYTES];
         file.read_at(&mut bytes, foot_at)?;
-        let foot = Cursor::checked(&bytes).and_then(|mut cursor| {
+        let foot = ByteCursor::checked(&bytes).and_then(|mut cursor| {
             cursor.array().filter(|magic| *magic == FOOT_MAGIC)?;
             Foot::decode(&mut cursor)
         });
@@ -70,7 +70,7 @@ impl LegacyRun {
             let at = (number + 1) * BLOCK_BYTES as u64;
             let bad = || self.file.damaged(at, "a block does not match its checksum");
             self.file.read_at(&mut bytes, at)?;
-            let mut cursor = Cursor::new(&bytes);
+            let mut cursor = ByteCursor::new(&bytes);
             let groups = if is_intact(&bytes, self.foot.run, number) {
                 cursor.u32().and_then(|_| cursor.u16())
             } else {
@@ -91,7 +91,7 @@ impl LegacyRun {
     }
 }
 
-fn group(cursor: &mut Cursor<'_>) -> Option<(TenantNumber, Vec<ItemHash>)> {
+fn group(cursor: &mut ByteCursor<'_>) -> Option<(TenantNumber, Vec<ItemHash>)> {
     let tenant = TenantNumber(cursor.u32()?);
     let hashes = usize::from(cursor.u16()?);
     let (hashes, _) = cursor.take(hashes * ITEM_HASH_BYTES)?.as_chunks();

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::few::{FewReadings, ROW_BYTES, shape_rows_bytes};
 use crate::disk::chunk::summary::Summary;
-use crate::disk::chunk::{Chunk, ChunkRow, Kind};
+use crate::disk::chunk::{Chunk, ChunkKind, ChunkRow};
 use crate::disk::run::row_merge::RowBuffer;
 use crate::disk::run::section::{Section, shape_key};
 use crate::disk::sorter;
@@ -42,9 +42,9 @@ pub(super) struct Size {
 
 /// The memory of a chunk, with a share of what the flush of one of the two memtables needs to sort
 /// the chunk's records, or the pointers to its lines.
-fn charge(chunk: &Chunk, kind: Kind) -> usize {
+fn charge(chunk: &Chunk, kind: ChunkKind) -> usize {
     let sorted_bytes = match kind {
-        Kind::Record => chunk.memory_bytes() / 2,
+        ChunkKind::Record => chunk.memory_bytes() / 2,
         _ => chunk.len() * sorter::RECORD_BYTES,
     };
     2 * OVERHEAD_BYTES + chunk.memory_bytes() + sorted_bytes
@@ -52,14 +52,14 @@ fn charge(chunk: &Chunk, kind: Kind) -> usize {
 
 impl Size {
     /// Starts the chunk after `full`. Growing each chunk by doubling would copy all rows again.
-    fn start(&mut self, full: Option<&Arc<Chunk>>, kind: Kind) -> Arc<Chunk> {
+    fn start(&mut self, full: Option<&Arc<Chunk>>, kind: ChunkKind) -> Arc<Chunk> {
         let chunk = full.map(|full| full.successor()).unwrap_or_default();
         self.memory_bytes += charge(&chunk, kind);
         Arc::new(chunk)
     }
 
     #[inline]
-    fn push(&mut self, chunk: &mut Arc<Chunk>, row: &ChunkRow<'_>, kind: Kind) {
+    fn push(&mut self, chunk: &mut Arc<Chunk>, row: &ChunkRow<'_>, kind: ChunkKind) {
         let memory = charge(chunk, kind);
         let content = chunk.content_bytes();
         let chunk = Arc::make_mut(chunk);
@@ -100,10 +100,11 @@ impl TenantChunks {
             .is_none_or(|chunk| chunk.len() == CHUNK_ROWS)
         {
             self.records
-                .push(self.size.start(self.records.last(), Kind::Record));
+                .push(self.size.start(self.records.last(), ChunkKind::Record));
         }
         let last = self.records.len() - 1;
-        self.size.push(&mut self.records[last], row, Kind::Record);
+        self.size
+            .push(&mut self.records[last], row, ChunkKind::Record);
         (last * CHUNK_ROWS + self.records[last].len() - 1) as u32
     }
 
@@ -122,14 +123,16 @@ impl TenantChunks {
             let full = self.lines[..self.full_chunks()].last();
             let alike = full.filter(|full| full.are_records == row.is_first);
             self.lines.push(LineChunk {
-                lines: self.size.start(alike.map(|full| &full.lines), Kind::Line),
+                lines: self
+                    .size
+                    .start(alike.map(|full| &full.lines), ChunkKind::Line),
                 summary: None,
                 are_records: row.is_first,
             });
             self.lines.len() - 1
         });
         let lines = &mut self.lines[open].lines;
-        self.size.push(lines, row, Kind::Line);
+        self.size.push(lines, row, ChunkKind::Line);
         (lines.len() == CHUNK_ROWS).then(|| self.seal(open))
     }
 
@@ -138,7 +141,7 @@ impl TenantChunks {
         let at = self.full_chunks();
         self.lines.swap(at, open);
         let LineChunk { lines, summary, .. } = &mut self.lines[at];
-        Arc::make_mut(lines).sort(Kind::Line);
+        Arc::make_mut(lines).sort(ChunkKind::Line);
         let mut sums = Summary::default();
         let mut rows = Chunk::default();
         sums.add(&lines.split());
@@ -295,7 +298,7 @@ impl Excerpt {
 
     /// The lines of a tenant that has too few readings for [chunks](Self::chunks).
     pub(crate) fn few_lines(&self, tenant: &TenantName) -> Option<Chunk> {
-        self.readings(tenant)?.few()?.sorted(Kind::Line)
+        self.readings(tenant)?.few()?.sorted(ChunkKind::Line)
     }
 
     /// Like [`Self::few_lines`], as the versions that were posted. All count 1.
@@ -316,7 +319,7 @@ impl Excerpt {
     }
 
     /// A tenant's chunks of records or of lines, each sorted. First versions are only in the lines.
-    pub(crate) fn sorted(&self, tenant: &TenantName, kind: Kind) -> Vec<Arc<Chunk>> {
+    pub(crate) fn sorted(&self, tenant: &TenantName, kind: ChunkKind) -> Vec<Arc<Chunk>> {
         let own = match self.readings(tenant) {
             None => return Vec::new(),
             Some(Readings::Few(few)) => return Vec::from_iter(few.sorted(kind).map(Arc::new)),
@@ -327,12 +330,12 @@ impl Excerpt {
             None => sorted(&chunk.lines, kind),
         });
         match kind {
-            Kind::Record => own
+            ChunkKind::Record => own
                 .records
                 .iter()
                 .map(|chunk| sorted(chunk, kind))
                 .collect(),
-            Kind::Line | Kind::Summary | Kind::Pointer => lines.collect(),
+            ChunkKind::Line | ChunkKind::Summary | ChunkKind::Pointer => lines.collect(),
         }
     }
 
@@ -341,7 +344,7 @@ impl Excerpt {
         for (_, own) in &mut self.tenants {
             if let Readings::Many(own) = own {
                 for chunk in &mut own.records {
-                    *chunk = sorted(chunk, Kind::Record);
+                    *chunk = sorted(chunk, ChunkKind::Record);
                 }
             }
         }
@@ -364,7 +367,7 @@ impl Excerpt {
     }
 }
 
-fn sorted(chunk: &Arc<Chunk>, kind: Kind) -> Arc<Chunk> {
+fn sorted(chunk: &Arc<Chunk>, kind: ChunkKind) -> Arc<Chunk> {
     let mut sorted = Arc::clone(chunk);
     if !chunk.is_sorted(kind) {
         Arc::make_mut(&mut sorted).sort(kind);

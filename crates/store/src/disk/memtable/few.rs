@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::disk::chunk::record::{FirstVersion, Record};
-use crate::disk::chunk::{Chunk, Kind};
+use crate::disk::chunk::record::{FirstVersion, ReadingRecord};
+use crate::disk::chunk::{Chunk, ChunkKind};
 use headcount_model::{ItemHash, Version};
 
 /// The most readings of a list, because each query parses them again. Tests reach both forms.
@@ -69,7 +69,7 @@ impl FewReadings {
     }
 
     /// Merges the reading with `hash` into `record`.
-    pub(super) fn add_record(&self, hash: ItemHash, record: &mut Record) {
+    pub(super) fn add_record(&self, hash: ItemHash, record: &mut ReadingRecord) {
         for reading in self.0.iter().filter(|reading| reading.hash == hash) {
             let (version, id) = reading.texts();
             record.add(&Version::trusted(version), id);
@@ -110,8 +110,8 @@ impl FewReadings {
     }
 
     /// The lines, or the records of the readings that have none, as a sorted chunk.
-    pub(super) fn sorted(&self, kind: Kind) -> Option<Chunk> {
-        let is_first = kind == Kind::Line;
+    pub(super) fn sorted(&self, kind: ChunkKind) -> Option<Chunk> {
+        let is_first = kind == ChunkKind::Line;
         let mut readings = self
             .0
             .iter()

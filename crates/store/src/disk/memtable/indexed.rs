@@ -15,10 +15,10 @@ use std::sync::Arc;
 use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::excerpt::{CHUNK_ROWS, TenantChunks};
-use crate::disk::chunk::record::{Change, FirstVersion};
+use crate::disk::chunk::record::{FirstVersion, RecordChange};
 use crate::disk::chunk::rows::NARROW_ROWS_MAX;
 use crate::disk::chunk::stored_record::StoredRecord;
-use crate::disk::chunk::{Chunk, ChunkRow, Kind};
+use crate::disk::chunk::{Chunk, ChunkKind, ChunkRow};
 use crate::disk::run::block;
 use headcount_model::{ItemHash, TenantName};
 
@@ -77,7 +77,7 @@ impl IndexedChunks {
     }
 
     /// Adds the new versions of a change to the records.
-    pub(super) fn add_versions(&mut self, change: &Change, buffer: &mut Vec<u8>) {
+    pub(super) fn add_versions(&mut self, change: &RecordChange, buffer: &mut Vec<u8>) {
         if change.supersedes_any() {
             self.forget_superseded(change);
         }
@@ -87,7 +87,7 @@ impl IndexedChunks {
     }
 
     /// Adds a change to the records and the lines.
-    pub(super) fn add(&mut self, change: &Change, buffer: &mut Vec<u8>) {
+    pub(super) fn add(&mut self, change: &RecordChange, buffer: &mut Vec<u8>) {
         change.each_line(|entry, id, count| {
             let row = ChunkRow::new(change.hash, id, entry, buffer);
             self.push_line(&ChunkRow { count, ..row });
@@ -136,7 +136,7 @@ impl IndexedChunks {
     fn index_row(&mut self, number: u32) {
         let digest_of = |number: &u32| {
             let (chunk, at) = locate(&self.chunks, *number);
-            digest(&self.hasher, chunk.key(Kind::Record, at).hash)
+            digest(&self.hasher, chunk.key(ChunkKind::Record, at).hash)
         };
         self.index
             .insert_unique(digest_of(&number), number, digest_of);
@@ -169,14 +169,14 @@ impl IndexedChunks {
             .for_each(|(_, row)| record.add_row(&row));
         if let Some(open) = self.chunks.open_lines(true) {
             let open = &self.chunks.lines[open].lines;
-            let found = (0..open.len()).filter(|at| open.key(Kind::Record, *at).hash == hash);
+            let found = (0..open.len()).filter(|at| open.key(ChunkKind::Record, *at).hash == hash);
             found.for_each(|at| record.add_row(&open.row(at)));
         }
     }
 
     /// Removes superseded versions from the index. Otherwise each correction of an id would read
     /// all earlier versions.
-    fn forget_superseded(&mut self, change: &Change) {
+    fn forget_superseded(&mut self, change: &RecordChange) {
         let rows = self.indexed_rows(change.hash);
         let digest = digest(&self.hasher, change.hash);
         let superseded = rows.filter(|(_, row)| change.supersedes(row));

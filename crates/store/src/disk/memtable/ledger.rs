@@ -9,7 +9,7 @@ use std::ops::Range;
 use hashbrown::HashMap;
 
 use super::sorting::sort_keys;
-use crate::disk::run::row::Row;
+use crate::disk::run::row::RunRow;
 use crate::disk::run::writer::RunWriter;
 use crate::state::earliest::{Earliest, facts};
 use crate::state::tenants::{TENANT_BYTES, long_name_bytes};
@@ -120,15 +120,15 @@ impl Ledger {
     }
 
     /// All rows, in any order.
-    pub(crate) fn rows(&self) -> impl Iterator<Item = (&GroupName, Row)> {
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (&GroupName, RunRow)> {
         let ids = self
             .ids
             .iter()
-            .map(|(key, earliest)| (key.tenant(), Row::Id(key.hash(), *earliest)));
+            .map(|(key, earliest)| (key.tenant(), RunRow::Id(key.hash(), *earliest)));
         let totals = self
             .totals
             .iter()
-            .map(|((of, at), ids)| (*of, Row::Total(*at, *ids)));
+            .map(|((of, at), ids)| (*of, RunRow::Total(*at, *ids)));
         ids.chain(totals)
             .map(|(number, row)| (&self.names[number.0 as usize], row))
     }
@@ -145,13 +145,13 @@ impl Ledger {
             let tenant = name.as_str().as_bytes();
             let number = self.numbers[name];
             for hash in hashes {
-                run.push_row(tenant, Row::Id(*hash, self.ids[&Key::new(number, hash)]))?;
+                run.push_row(tenant, RunRow::Id(*hash, self.ids[&Key::new(number, hash)]))?;
             }
             for ((_, at), ids) in self
                 .totals
                 .range((number, Quarter::FIRST)..=(number, Quarter::LAST))
             {
-                run.push_row(tenant, Row::Total(*at, *ids))?;
+                run.push_row(tenant, RunRow::Total(*at, *ids))?;
             }
         }
         Ok(())

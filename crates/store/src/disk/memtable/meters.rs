@@ -15,7 +15,7 @@ use super::excerpt::{Content, Excerpt, Readings};
 use super::few::FewReadings;
 use super::indexed::IndexedChunks;
 use crate::disk::chunk::ChunkRow;
-use crate::disk::chunk::record::{Change, FirstVersion, StagedChange};
+use crate::disk::chunk::record::{FirstVersion, RecordChange, StagedChange};
 use crate::disk::chunk::stored_record::StoredRecord;
 use headcount_model::{ErasedTenants, ItemHash, MeterPageQuery, TenantName, TenantSpan};
 
@@ -42,7 +42,7 @@ impl TenantWriter<'_> {
     }
 
     /// A replayed journal has no [`FirstVersion`], and must need no more memory than its commits.
-    fn add(&mut self, change: &Change) {
+    fn add(&mut self, change: &RecordChange) {
         match change.as_first() {
             Some(first) => self.add_first(&first),
             None => self.update(|own, buffer| own.add(change, buffer)),
@@ -107,7 +107,7 @@ impl Meters {
     }
 
     /// Adds a change to records, lines and shapes.
-    pub(crate) fn apply(&mut self, change: &Change) {
+    pub(crate) fn apply(&mut self, change: &RecordChange) {
         self.writer(&change.tenant).add(change);
     }
 
@@ -126,7 +126,7 @@ impl Meters {
     }
 
     /// Adds a change to the records alone.
-    pub(crate) fn keep(&mut self, change: &Change) {
+    pub(crate) fn keep(&mut self, change: &RecordChange) {
         let mut writer = self.writer(&change.tenant);
         match change.as_first() {
             Some(first) => writer.add_first(&FirstVersion {

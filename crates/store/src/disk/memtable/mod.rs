@@ -16,7 +16,7 @@ use parking_lot::RwLock;
 use super::DiskOptions;
 use super::run::block::DecodedKeys;
 use crate::state::earliest::Earliest;
-use crate::state::tenants::Tenants;
+use crate::state::tenants::TenantTable;
 use crate::util::hash::{fold, random};
 use crate::util::hash_index::{self, HashIndex, TOUCHED_AT_ONCE};
 use crate::{KEY_BYTES, Key};
@@ -41,7 +41,7 @@ fn mix(key: &Key, seeds: (u64, u64)) -> u64 {
 /// The content of a memtable.
 pub(crate) struct Memtable {
     pub(crate) keys: KeySet,
-    pub(crate) tenants: Tenants,
+    pub(crate) tenants: TenantTable,
     pub(crate) ledger: Ledger,
     pub(crate) meters: Meters,
 }
@@ -51,7 +51,7 @@ impl Memtable {
     pub(crate) fn with_capacity(keys: usize, tenants: usize) -> Self {
         Self {
             keys: KeySet::with_capacity(keys),
-            tenants: Tenants::with_capacity(tenants),
+            tenants: TenantTable::with_capacity(tenants),
             ledger: Ledger::default(),
             meters: Meters::default(),
         }

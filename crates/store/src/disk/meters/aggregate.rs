@@ -4,16 +4,17 @@
 //! sum. The other measures take only live lines.
 
 use super::backlog::SharedVisit;
-use super::groups::{Addend, Groups};
-use super::query::{Query, Row};
-use super::scanner::{Access, Scanner};
-use super::work::Stop;
-use crate::disk::chunk::Kind;
+use super::groups::{Addend, GroupTable};
+use super::query::{ColumnQuery, SelectedRow};
+use super::scanner::{Access, LineScanner};
+use super::work::ReadStop;
+use crate::disk::chunk::ChunkKind;
 use crate::disk::chunk::projection::Projection;
 use crate::disk::chunk::summary::SummaryRange;
 use crate::disk::totals::slice::{Slice, SliceRow};
 use headcount_model::{
-    Aggregate, Cell, Digest, GroupCells, GroupKey, METER_CELLS_MAX, TenantCells, TenantName,
+    Aggregate, BucketAggregate, Digest, GroupCells, GroupKey, METER_CELLS_MAX, TenantCells,
+    TenantName,
 };
 
 /// The group limit of an extra pass, needed when cancelled groups took up the previous pass's
@@ -25,9 +26,9 @@ const SCANS_MAX: usize = 3;
 
 /// What a row contributes to its bucket.
 #[inline]
-pub(super) fn cell_of(aggregate: Aggregate, rows: &Projection, at: usize) -> Cell {
+pub(super) fn cell_of(aggregate: Aggregate, rows: &Projection, at: usize) -> BucketAggregate {
     // A summary's digests have their signs already.
-    let is_negated = rows.kind == Kind::Line && rows.counts[at] < 0;
+    let is_negated = rows.kind == ChunkKind::Line && rows.counts[at] < 0;
     Some(match aggregate {
         Aggregate::Distinct => return None,
         Aggregate::Count => (0, rows.counts[at].into()),
@@ -41,16 +42,16 @@ pub(super) fn cell_of(aggregate: Aggregate, rows: &Projection, at: usize) -> Cel
 /// Adds rows to their groups. They are added up by their codes first, so that a row costs no search
 /// for its group.
 pub(super) fn add_rows(
-    query: &Query<'_>,
+    query: &ColumnQuery<'_>,
     projection: &Projection,
-    rows: &[Row],
-    groups: &mut Groups,
+    rows: &[SelectedRow],
+    groups: &mut GroupTable,
 ) {
     let aggregate = groups.aggregate;
     let (codes, bound) = query.group_codes(projection, rows);
     if bound > rows.len() {
         // The codes hardly repeat.
-        for &Row { at, bucket } in rows {
+        for &SelectedRow { at, bucket } in rows {
             let count = projection.counts[at];
             let cell = cell_of(aggregate, projection, at);
             groups.add(
@@ -67,7 +68,7 @@ pub(super) fn add_rows(
     // For each code: one of its rows, and the subtotal of its current bucket.
     let mut subtotals = vec![None::<(usize, Addend)>; bound];
     let mut flush = |(at, addend)| groups.add(query.group_of(projection, at), &addend);
-    for (&Row { at, bucket }, code) in rows.iter().zip(codes) {
+    for (&SelectedRow { at, bucket }, code) in rows.iter().zip(codes) {
         let count = projection.counts[at];
         let cell = cell_of(aggregate, projection, at);
         match &mut subtotals[code] {
@@ -94,16 +95,16 @@ pub(super) fn add_rows(
 /// Removes the rows whose groups are on other pages, and adds them to the tenant's buckets alone.
 /// That mostly takes one comparison, where grouping takes a hash lookup for each further dimension.
 fn remove_other_pages(
-    query: &Query<'_>,
+    query: &ColumnQuery<'_>,
     projection: &Projection,
-    rows: &mut Vec<Row>,
-    groups: &mut Groups,
+    rows: &mut Vec<SelectedRow>,
+    groups: &mut GroupTable,
 ) {
     let [after, last] = groups.bounds();
     if after.is_none() && last.is_none() {
         return;
     }
-    rows.retain(|&Row { at, bucket }| {
+    rows.retain(|&SelectedRow { at, bucket }| {
         let compare =
             |key: &GroupKey| (query.group_of(projection, at)).cmp(key.iter().map(String::as_str));
         let is_on_page = after.as_ref().is_none_or(|after| compare(after).is_gt())
@@ -117,7 +118,7 @@ fn remove_other_pages(
 }
 
 /// A summary has digests only of all its groups together.
-fn digest_access(query: &Query<'_>, range: SummaryRange) -> Access {
+fn digest_access(query: &ColumnQuery<'_>, range: SummaryRange) -> Access {
     if range.has_digests && query.wanted.names.is_empty() {
         Access::Summary
     } else {
@@ -127,10 +128,10 @@ fn digest_access(query: &Query<'_>, range: SummaryRange) -> Access {
 
 /// Visits the lines and summaries that the query's measure needs.
 pub(super) fn scan(
-    scanner: &mut Scanner<'_>,
+    scanner: &mut LineScanner<'_>,
     tenant: &TenantName,
     visit: SharedVisit<'_>,
-) -> Result<(), Stop> {
+) -> Result<(), ReadStop> {
     let query = scanner.query;
     match query.asked.aggregate {
         // A distinct count only finds its groups here.
@@ -152,17 +153,17 @@ pub(super) fn scan(
 /// Adds the tenant's lines to `slice`, and returns the tenant's buckets. `bytes_max` gets the
 /// slice's size after each chunk, and returns the size that it may keep.
 pub(super) fn fill_slice(
-    scanner: &mut Scanner<'_>,
+    scanner: &mut LineScanner<'_>,
     tenant: &TenantName,
     slice: &mut Slice,
-    bytes_max: &(dyn Fn(usize) -> Result<usize, Stop> + Sync),
-) -> Result<Vec<Cell>, Stop> {
+    bytes_max: &(dyn Fn(usize) -> Result<usize, ReadStop> + Sync),
+) -> Result<Vec<BucketAggregate>, ReadStop> {
     let query = scanner.query;
     let aggregate = scanner.query.asked.aggregate;
     let mut buckets = vec![None; query.asked.period.buckets()];
     let mut key = String::new();
     scan(scanner, tenant, &mut |from, rows| {
-        for Row { at, bucket } in rows {
+        for SelectedRow { at, bucket } in rows {
             let cell = cell_of(aggregate, from, at);
             buckets[bucket] = aggregate.merge(buckets[bucket], cell);
             slice.add(&SliceRow {
@@ -180,18 +181,18 @@ pub(super) fn fill_slice(
 
 /// Reads a tenant's buckets, and up to `groups_max` of its groups with keys above `after`.
 pub(super) fn read(
-    scanner: &mut Scanner<'_>,
+    scanner: &mut LineScanner<'_>,
     tenant: &TenantName,
     mut after: Option<GroupKey>,
     groups_max: usize,
-) -> Result<TenantCells, Stop> {
+) -> Result<TenantCells, ReadStop> {
     let query = scanner.query;
     let mut found = GroupCells::default();
     let mut held_max = groups_max;
     let mut scans = 0;
     loop {
-        let mut groups = Groups::new(query.asked, after.as_ref(), held_max);
-        let add = &mut |projection: &Projection, mut rows: Vec<Row>| {
+        let mut groups = GroupTable::new(query.asked, after.as_ref(), held_max);
+        let add = &mut |projection: &Projection, mut rows: Vec<SelectedRow>| {
             if query.asked.by.len() > 1 {
                 remove_other_pages(query, projection, &mut rows, &mut groups);
             }
@@ -237,10 +238,10 @@ mod tests {
             lines.push(&ChunkRow::new(NO_HASH, "", &version, &mut Vec::new()));
         }
         let asked = MeterPageQuery::sums("a", &["d", "e"].map(String::from), &BTreeMap::new());
-        let query = Query::new(&asked);
+        let query = ColumnQuery::new(&asked);
         let after = vec!["4".to_owned(), "7".to_owned()];
-        let lines = query.wanted.project(&lines, Kind::Line);
-        let mut groups = Groups::new(&asked, Some(&after), 4);
+        let lines = query.wanted.project(&lines, ChunkKind::Line);
+        let mut groups = GroupTable::new(&asked, Some(&after), 4);
         // The first visit evicts groups, which gives the second one an upper bound too.
         for grouped in [48..100, 48..52] {
             let mut rows = query.rows_within(&lines, &query.times_ms);

@@ -12,13 +12,13 @@ use std::sync::Arc;
 use super::edges::{CommitView, edges};
 use super::lookup::{RecordLookup, may_have};
 use super::page::{Cached, Sources};
-use super::query::Query;
+use super::query::ColumnQuery;
 use super::read_ahead::LaterPage;
 use super::scanner::intersection;
 use super::tenant_list::{TenantList, next_tenant};
-use super::work::{GivesUp, Stop, Work};
+use super::work::{GivesUp, ReadStop, Work};
 use super::{estimates, list, page};
-use crate::disk::chunk::record::Record;
+use crate::disk::chunk::record::ReadingRecord;
 use crate::disk::chunk::stored_record::StoredRecord;
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::memtable::meters::Meters;
@@ -305,8 +305,8 @@ impl Begun {
         self.cache.iter().for_each(|cache| cache.reclaim());
         match found {
             Ok(found) => Ok(Some(found)),
-            Err(Stop::GaveUp | Stop::Overflow) => Ok(None),
-            Err(Stop::Failed(error)) => Err(error),
+            Err(ReadStop::GaveUp | ReadStop::Overflow) => Ok(None),
+            Err(ReadStop::Failed(error)) => Err(error),
         }
     }
 
@@ -315,7 +315,7 @@ impl Begun {
         runs: &[Arc<Run>],
         work: &Work<'_>,
         permit: Option<&SeedingPermit<'_>>,
-    ) -> Result<MeterAnswer, Stop> {
+    ) -> Result<MeterAnswer, ReadStop> {
         let mut found = self.blank();
         if self.reads_nothing() {
             return Ok(found);
@@ -365,7 +365,7 @@ impl Begun {
         runs: &[Arc<Run>],
         work: &Work<'_>,
         commit: Option<CommitView<'_>>,
-    ) -> Result<MeterPage, Stop> {
+    ) -> Result<MeterPage, ReadStop> {
         let memory = self.shape_rows(Some(&asked.meter));
         let last = self.complete_to.as_ref();
         let shapes = RowMerge::sparse(runs, &memory);
@@ -379,7 +379,7 @@ impl Begun {
             snapshots: &self.page_snapshots,
         });
         let from = Sources {
-            query: &Query::new(asked),
+            query: &ColumnQuery::new(asked),
             runs,
             memory: &self.memory,
             work,
@@ -403,7 +403,7 @@ impl Begun {
             let stored = self.record(&mut lookup, tenant, hash)?;
             if !stored.is_empty() {
                 let fitting = (bytes < BY_ID_BYTES_MAX).then(|| stored.into_whole());
-                bytes += fitting.as_ref().map_or(0, Record::bytes);
+                bytes += fitting.as_ref().map_or(0, ReadingRecord::bytes);
                 let versions = fitting.map(|record| self.set_expired_aside(hash, &record, to));
                 to.by_id.insert(hash, versions);
             }
@@ -425,7 +425,12 @@ impl Begun {
     }
 
     /// Adds a record's expired meters to the answer, and returns its other versions.
-    fn set_expired_aside(&self, hash: ItemHash, record: &Record, to: &mut MeterAnswer) -> Versions {
+    fn set_expired_aside(
+        &self,
+        hash: ItemHash,
+        record: &ReadingRecord,
+        to: &mut MeterAnswer,
+    ) -> Versions {
         let (versions, expired) = record.versions.split_expired(self.horizon);
         to.expired
             .extend((!expired.is_empty()).then_some((hash, expired)));
@@ -445,7 +450,7 @@ impl Begun {
         runs: &[Arc<Run>],
         work: &Work<'_>,
         to: &mut MeterAnswer,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), ReadStop> {
         let memory = self.shape_rows(None);
         let mut shapes = RowMerge::sparse(runs, &memory);
         let mut count = 0;

@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::query::{Query, Row};
-use super::work::{Stop, Work};
-use crate::disk::chunk::projection::{Projection, Wanted};
-use crate::disk::chunk::{Chunk, Kind, SortKey};
+use super::query::{ColumnQuery, SelectedRow};
+use super::work::{ReadStop, Work};
+use crate::disk::chunk::projection::{Projection, WantedColumns};
+use crate::disk::chunk::{Chunk, ChunkKind, SortKey};
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
 use crate::util::threads::on_threads;
@@ -36,7 +36,7 @@ static PARALLEL: Mutex<()> = Mutex::new(());
 
 /// Takes the selected rows of a chunk, on any thread.
 pub(super) type SharedVisit<'v> =
-    &'v mut (dyn FnMut(&Projection, Vec<Row>) -> Result<(), Stop> + Send);
+    &'v mut (dyn FnMut(&Projection, Vec<SelectedRow>) -> Result<(), ReadStop> + Send);
 
 /// The lines of one summary within some times.
 pub(super) enum Piece<'p> {
@@ -46,11 +46,11 @@ pub(super) enum Piece<'p> {
 
 /// Passes the chunks that have a tenant's lines within `times` to `take`.
 pub(super) fn each_chunk(
-    reader: &mut ChunkReader<'_, Wanted<'_>>,
+    reader: &mut ChunkReader<'_, WantedColumns<'_>>,
     tenant: &TenantName,
     times: &Range<u64>,
-    mut take: impl FnMut(&Arc<Projection>) -> Result<(), Stop>,
-) -> Result<(), Stop> {
+    mut take: impl FnMut(&Arc<Projection>) -> Result<(), ReadStop>,
+) -> Result<(), ReadStop> {
     let mut next = reader.seek(tenant, SortKey::first_at(times.start))?;
     while let Some(lines) = next.take() {
         take(&lines)?;
@@ -62,17 +62,17 @@ pub(super) fn each_chunk(
 }
 
 /// The pieces that a scan has yet to read.
-pub(super) struct Backlog<'b, 'v> {
-    pub(super) query: &'b Query<'b>,
+pub(super) struct UnreadPieces<'b, 'v> {
+    pub(super) query: &'b ColumnQuery<'b>,
     pub(super) work: &'b Work<'b>,
     pub(super) tenant: &'b TenantName,
     pub(super) visit: &'b Mutex<SharedVisit<'v>>,
     pub(super) pieces: Vec<Piece<'b>>,
 }
 
-impl<'b> Backlog<'b, '_> {
+impl<'b> UnreadPieces<'b, '_> {
     /// Adds a piece, and reads all pieces if they are many.
-    pub(super) fn push(&mut self, piece: Piece<'b>) -> Result<(), Stop> {
+    pub(super) fn push(&mut self, piece: Piece<'b>) -> Result<(), ReadStop> {
         self.pieces.push(piece);
         if self.pieces.len() < PIECES_MAX {
             return Ok(());
@@ -81,7 +81,7 @@ impl<'b> Backlog<'b, '_> {
     }
 
     /// Reads all pieces.
-    pub(super) fn drain(&mut self) -> Result<(), Stop> {
+    pub(super) fn drain(&mut self) -> Result<(), ReadStop> {
         let pieces = std::mem::take(&mut self.pieces);
         let is_long = pieces.len() >= PARALLEL_PIECES_MIN;
         let parallel = is_long.then(|| PARALLEL.try_lock()).flatten();
@@ -93,19 +93,19 @@ impl<'b> Backlog<'b, '_> {
         })
     }
 
-    fn read<'p>(&self, pieces: impl Iterator<Item = &'p Piece<'p>>) -> Result<(), Stop> {
+    fn read<'p>(&self, pieces: impl Iterator<Item = &'p Piece<'p>>) -> Result<(), ReadStop> {
         let wanted = &self.query.wanted;
         let mut reader = None::<ChunkReader<'_, _>>;
         let mut decoded = Vec::new();
         for piece in pieces {
             match piece {
                 Piece::InMemory(lines, times) => {
-                    let lines = Arc::new(wanted.project(lines, Kind::Line));
+                    let lines = Arc::new(wanted.project(lines, ChunkKind::Line));
                     self.add(&mut decoded, &lines, times)?;
                 }
                 Piece::Stored(run, times) => {
                     reader.take_if(|reader| !std::ptr::eq(reader.run, *run));
-                    let new = || ChunkReader::new(run, Kind::Line, wanted, BLOCKS_AHEAD);
+                    let new = || ChunkReader::new(run, ChunkKind::Line, wanted, BLOCKS_AHEAD);
                     let reader = reader.get_or_insert_with(new);
                     let add = |lines: &_| self.add(&mut decoded, lines, times);
                     each_chunk(reader, self.tenant, times, add)?;
@@ -121,7 +121,7 @@ impl<'b> Backlog<'b, '_> {
         decoded: &mut Vec<Decoded>,
         lines: &Arc<Projection>,
         times: &Range<u64>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), ReadStop> {
         let rows = self.query.rows_within(lines, times);
         decoded.extend((!rows.is_empty()).then(|| (Arc::clone(lines), rows)));
         let wait = || (decoded.len() >= DECODED_MAX).then(|| self.visit.lock());
@@ -133,8 +133,8 @@ impl<'b> Backlog<'b, '_> {
 }
 
 /// A chunk with its selected rows.
-type Decoded = (Arc<Projection>, Vec<Row>);
+type Decoded = (Arc<Projection>, Vec<SelectedRow>);
 
-fn visit_all(visit: &mut SharedVisit<'_>, decoded: &mut Vec<Decoded>) -> Result<(), Stop> {
+fn visit_all(visit: &mut SharedVisit<'_>, decoded: &mut Vec<Decoded>) -> Result<(), ReadStop> {
     (decoded.drain(..)).try_for_each(|(lines, rows)| visit(&lines, rows))
 }

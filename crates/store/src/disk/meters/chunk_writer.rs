@@ -15,7 +15,7 @@ use crate::StoreError;
 use crate::disk::chunk::codec::Encoder;
 use crate::disk::chunk::sharers::{SHARED_ROWS_MAX, Sharers};
 use crate::disk::chunk::summary::{RANGE_LINES_MIN, Summary};
-use crate::disk::chunk::{Chunk, ChunkRow, Kind, SortKey};
+use crate::disk::chunk::{Chunk, ChunkKind, ChunkRow, SortKey};
 use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
 use crate::disk::run::writer::RunWriter;
 use headcount_model::{GroupName, ItemHash, Quarter, TenantName};
@@ -34,14 +34,14 @@ const WAITING_STEP_BYTES: usize = 2 << 20;
 
 /// The chunk that is being filled.
 struct OpenChunk {
-    kind: Kind,
+    kind: ChunkKind,
     chunk: Chunk,
     /// The last key of the tenant's previous chunk.
     after: Option<SortKey>,
 }
 
 impl OpenChunk {
-    fn new(kind: Kind) -> Self {
+    fn new(kind: ChunkKind) -> Self {
         Self {
             kind,
             chunk: Chunk::default(),
@@ -55,8 +55,8 @@ impl OpenChunk {
 
     fn is_full(&self) -> bool {
         let rows_max = match self.kind {
-            Kind::Record => RECORDS_MAX,
-            Kind::Line | Kind::Summary | Kind::Pointer => LINES_MAX,
+            ChunkKind::Record => RECORDS_MAX,
+            ChunkKind::Line | ChunkKind::Summary | ChunkKind::Pointer => LINES_MAX,
         };
         self.chunk.len() >= rows_max || self.chunk.content_bytes() >= CHUNK_BYTES_MAX
     }
@@ -107,7 +107,7 @@ impl<'w> ChunkWriter<'w> {
     /// Begins the section of records or of lines. Only lines have `pointers`.
     pub(super) fn new(
         output: &'w mut RunWriter,
-        kind: Kind,
+        kind: ChunkKind,
         pointers: Option<PointerWriter>,
     ) -> Self {
         Self {
@@ -119,7 +119,7 @@ impl<'w> ChunkWriter<'w> {
             encoder: Encoder::default(),
             rows: OpenChunk::new(kind),
             range: Summary::with_digests(),
-            summaries: OpenChunk::new(Kind::Summary),
+            summaries: OpenChunk::new(ChunkKind::Summary),
             waiting: Vec::new(),
             waiting_bytes: 0,
             values: 0,
@@ -201,8 +201,8 @@ impl<'w> ChunkWriter<'w> {
     fn note_rows(&mut self, tenant: &TenantName) {
         let chunk = &self.rows.chunk;
         self.hashes.clear();
-        if self.rows.kind == Kind::Record {
-            (self.hashes).extend((0..chunk.len()).map(|at| chunk.key(Kind::Record, at).hash));
+        if self.rows.kind == ChunkKind::Record {
+            (self.hashes).extend((0..chunk.len()).map(|at| chunk.key(ChunkKind::Record, at).hash));
         } else {
             (self.hashes).extend(chunk.first_versions().map(|key| key.hash));
             for at in [0, chunk.len() - 1] {

@@ -8,13 +8,13 @@
 
 use hashbrown::HashSet;
 
-use super::query::{Query, Row};
-use super::scanner::{Access, Scanner};
-use super::work::Stop;
+use super::query::{ColumnQuery, SelectedRow};
+use super::scanner::{Access, LineScanner};
+use super::work::ReadStop;
 use crate::disk::chunk::projection::{Dimension, Projection};
 use crate::disk::totals::keys::Keys;
 use headcount_model::{
-    DISTINCT_PAIRS_MAX, Fit, ItemHash, Member, TenantCells, TenantName, ValueSet,
+    DISTINCT_PAIRS_MAX, DistinctMember, Fit, ItemHash, TenantCells, TenantName, ValueSet,
 };
 
 /// The memory of a batch beside a set, and of one that may make the set needless.
@@ -86,13 +86,13 @@ impl Batch {
     }
 
     /// Moves the occurrences to `members`.
-    fn drain_into(&mut self, members: &mut Vec<Member>) {
+    fn drain_into(&mut self, members: &mut Vec<DistinctMember>) {
         let batch = std::mem::take(self);
         let hashes = ItemHash::of_ids(batch.values.iter());
         members.reserve_exact(batch.len());
         for (value, place) in batch.occurrences() {
             let hash = hashes[value as usize];
-            members.push(Member::new(hash, place.bucket(), place.group()));
+            members.push(DistinctMember::new(hash, place.bucket(), place.group()));
         }
     }
 
@@ -107,9 +107,9 @@ impl Batch {
 
 /// The index of each row's group in the page, if it is there.
 fn groups_of(
-    query: &Query<'_>,
+    query: &ColumnQuery<'_>,
     lines: &Projection,
-    rows: &[Row],
+    rows: &[SelectedRow],
     cells: &TenantCells,
 ) -> impl Iterator<Item = Option<usize>> {
     let (codes, bound) = query.group_codes(lines, rows);
@@ -124,11 +124,11 @@ fn groups_of(
 /// [allows counts](headcount_model::MeterPageQuery::allows_counts), more than `members_max` values
 /// make the read a long scan instead of ending it.
 pub(super) fn collect(
-    scanner: &mut Scanner<'_>,
+    scanner: &mut LineScanner<'_>,
     tenant: &TenantName,
     cells: &mut TenantCells,
     members_max: usize,
-) -> Result<Fit, Stop> {
+) -> Result<Fit, ReadStop> {
     let query = scanner.query;
     let work = scanner.work;
     let mut fit = Fit::All;
@@ -164,10 +164,10 @@ pub(super) fn collect(
         if members.len() > held_max.min(ADDED_MEMBERS_MIN) {
             fit = fit.min(cells.add_values(&std::mem::take(&mut members), held_max));
         }
-        (fit > Fit::Nothing).ok_or(Stop::Overflow)
+        (fit > Fit::Nothing).ok_or(ReadStop::Overflow)
     });
     match scanned {
-        Err(Stop::Overflow) => return Ok(Fit::Nothing),
+        Err(ReadStop::Overflow) => return Ok(Fit::Nothing),
         scanned => scanned?,
     }
     if is_first_batch {

@@ -6,15 +6,15 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::query::{Query, Row};
-use super::scanner::{Access, Scanner};
+use super::query::{ColumnQuery, SelectedRow};
+use super::scanner::{Access, LineScanner};
 use super::view::View;
-use super::work::{Stop, Work};
+use super::work::{ReadStop, Work};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::totals::cache::TotalsCache;
-use crate::disk::totals::table::{Table, Totals};
-use crate::disk::totals::{Scanned, SeedingPermit, TableSnapshot};
+use crate::disk::totals::table::{CountAndSum, Table};
+use crate::disk::totals::{ScannedMove, SeedingPermit, TableSnapshot};
 use headcount_model::{MeterPageQuery, TenantName};
 
 /// A scan that collects more than this needs the cache's one permit for seeding.
@@ -51,11 +51,11 @@ impl CommitView<'_> {
         self,
         (tenant, snapshot): (&TenantName, &TableSnapshot),
         period_of: impl Fn(usize) -> Range<u64>,
-        mut answer: impl FnMut(usize, View<'_>) -> Result<(), Stop>,
-    ) -> Result<(), Stop> {
+        mut answer: impl FnMut(usize, View<'_>) -> Result<(), ReadStop>,
+    ) -> Result<(), ReadStop> {
         let periods = snapshot.requests.iter().map(|request| period_of(*request));
         let mut parts = match self.scan(tenant, snapshot, periods) {
-            Err(Stop::Overflow) => {
+            Err(ReadStop::Overflow) => {
                 self.permit.inspect(|permit| permit.note_overflow());
                 return Ok(());
             }
@@ -91,7 +91,8 @@ impl CommitView<'_> {
         if let Some(target) = &snapshot.target {
             let mut edges = Table::default();
             shift(&mut edges, &covered, target);
-            self.cache.arrive(tenant, snapshot, Scanned { seed, edges });
+            self.cache
+                .arrive(tenant, snapshot, ScannedMove { seed, edges });
             self.permit.inspect(|permit| self.cache.make_room(permit));
         }
         Ok(())
@@ -103,7 +104,7 @@ impl CommitView<'_> {
         tenant: &TenantName,
         snapshot: &TableSnapshot,
         periods: impl Iterator<Item = Range<u64>> + Clone,
-    ) -> Result<Vec<(Range<u64>, Table)>, Stop> {
+    ) -> Result<Vec<(Range<u64>, Table)>, ReadStop> {
         let edges = edges(snapshot, periods.clone());
         let of = &snapshot.subject;
         if edges.iter().all(Range::is_empty) {
@@ -121,29 +122,29 @@ impl CommitView<'_> {
             subset: of.subset,
             ..MeterPageQuery::sums(&of.meter, &of.names, &of.filter)
         };
-        let query = Query::between(&sums, cuts);
-        let mut scanner = Scanner::new(&query, self.runs, self.memory, self.work);
+        let query = ColumnQuery::between(&sums, cuts);
+        let mut scanner = LineScanner::new(&query, self.runs, self.memory, self.work);
         let mut key = String::new();
         let mut reserved = None;
         for times in edges.iter().filter(|times| !times.is_empty()) {
             scanner.scan_shared(tenant, times, &|_, _| Access::Summary, &mut |from, rows| {
                 let (codes, bound) = query.group_codes(from, &rows);
                 let mut known = vec![(usize::MAX, 0); bound];
-                for (Row { at, bucket }, code) in rows.into_iter().zip(codes) {
+                for (SelectedRow { at, bucket }, code) in rows.into_iter().zip(codes) {
                     let table = &mut parts[bucket].1;
                     if known[code].0 != bucket {
                         known[code] = (bucket, table.row_of(query.key_of(from, at, &mut key)));
                     }
-                    let added = Totals::new(from.counts[at], from.signed_value(at));
+                    let added = CountAndSum::new(from.counts[at], from.signed_value(at));
                     table.add_at(known[code].1, added);
                 }
                 let bytes: usize = parts.iter().map(|(_, rows)| rows.bytes()).sum();
                 if bytes > self.cache.share_bytes() {
                     self.cache.note_oversized(tenant, snapshot);
-                    return Err(Stop::Overflow);
+                    return Err(ReadStop::Overflow);
                 } else if bytes > UNRESERVED_BYTES_MAX && reserved.is_none() {
-                    let permit = self.permit.ok_or(Stop::GaveUp)?;
-                    reserved = Some(permit.try_reserve().ok_or(Stop::Overflow)?);
+                    let permit = self.permit.ok_or(ReadStop::GaveUp)?;
+                    reserved = Some(permit.try_reserve().ok_or(ReadStop::Overflow)?);
                     self.cache.pagings.remove(|_| true);
                 }
                 Ok(())

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use super::backlog::{BLOCKS_AHEAD, each_chunk};
 use super::tenant_list::next_tenant;
-use super::work::{Stop, Work};
-use crate::disk::chunk::Kind;
-use crate::disk::chunk::projection::{Estimates, Projection, Wanted};
+use super::work::{ReadStop, Work};
+use crate::disk::chunk::ChunkKind;
+use crate::disk::chunk::projection::{Estimates, Projection, WantedColumns};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
@@ -25,7 +25,7 @@ pub(super) fn reserving_tenants(
     (span, after): (&TenantSpan, Option<&TenantName>),
     erased: &ErasedTenants,
     work: &Work<'_>,
-) -> Result<BTreeSet<TenantName>, Stop> {
+) -> Result<BTreeSet<TenantName>, ReadStop> {
     let past_tenant = |tenant: &TenantName| past(Section::Shapes.prefix(&[tenant.as_str()]));
     let start = [&[Section::Shapes as u8], span.start().as_bytes()].concat();
     shapes.seek(&after.map(past_tenant).unwrap_or_default().max(start))?;
@@ -55,8 +55,8 @@ pub(super) fn marked_times<'r>(
     runs: impl Iterator<Item = &'r Arc<Run>>,
     memory: &[Excerpt],
     work: &Work<'_>,
-) -> Result<Vec<Range<u64>>, Stop> {
-    let wanted = Wanted::default();
+) -> Result<Vec<Range<u64>>, ReadStop> {
+    let wanted = WantedColumns::default();
     let mut found = Vec::new();
     let mut note = |lines: &Projection| {
         let times = marked_rows(lines).map(|at| lines.times_ms[at]);
@@ -66,15 +66,15 @@ pub(super) fn marked_times<'r>(
     };
     for excerpt in memory {
         if let Some(lines) = excerpt.few_lines(tenant) {
-            note(&wanted.project(&lines, Kind::Line))?;
+            note(&wanted.project(&lines, ChunkKind::Line))?;
         }
         for chunk in excerpt.chunks(tenant).iter().flat_map(|own| &own.lines) {
-            note(&wanted.project(&chunk.lines, Kind::Line))?;
+            note(&wanted.project(&chunk.lines, ChunkKind::Line))?;
         }
     }
     for run in runs {
         let reader = |kind| ChunkReader::new(run, kind, &wanted, BLOCKS_AHEAD);
-        let mut summaries = reader(Kind::Summary);
+        let mut summaries = reader(ChunkKind::Summary);
         let mut ranges = None::<Vec<_>>;
         each_chunk(&mut summaries, tenant, period, |rows| {
             let marked = marked_rows(rows).map(|at| rows.range(at));
@@ -83,7 +83,7 @@ pub(super) fn marked_times<'r>(
             ranges.dedup();
             work.count(rows.len())
         })?;
-        let mut lines = reader(Kind::Line);
+        let mut lines = reader(ChunkKind::Line);
         // A tenant with few lines has no summaries.
         for times in ranges.unwrap_or_else(|| vec![period.clone()]) {
             each_chunk(&mut lines, tenant, &times, |lines| note(lines))?;

@@ -10,7 +10,7 @@ use hashbrown::HashMap;
 
 use crate::StoreError;
 use crate::disk::chunk::codec::Columns;
-use crate::disk::chunk::{Kind, SortKey};
+use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::meters::merge::BLOCKS_AHEAD;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
@@ -33,8 +33,9 @@ impl<'r> ExpiredLines<'r> {
     pub(super) fn new(runs: &'r [Arc<Run>], horizon: Horizon) -> Self {
         let runs = (runs.iter())
             .filter(|run| !horizon.is_none() && run.may_have_lines(&(0..horizon.ms())));
-        let reader =
-            |run: &'r Arc<Run>| ChunkReader::new(run, Kind::Line, &Columns::Versions, BLOCKS_AHEAD);
+        let reader = |run: &'r Arc<Run>| {
+            ChunkReader::new(run, ChunkKind::Line, &Columns::Versions, BLOCKS_AHEAD)
+        };
         Self {
             readers: runs.map(reader).collect(),
             horizon,

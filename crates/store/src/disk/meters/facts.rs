@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::lookup::RecordLookup;
 use crate::StoreError;
-use crate::disk::chunk::record::{Change, Record};
+use crate::disk::chunk::record::{ReadingRecord, RecordChange};
 use crate::disk::chunk::stored_record::StoredRecord;
 use crate::disk::memtable::Memtable;
 use crate::disk::run::block::number;
@@ -64,23 +64,27 @@ impl FactsOfId<'_> {
         lookup: &mut RecordLookup<'_>,
         memtables: &[&Memtable],
         horizon: Horizon,
-    ) -> Result<Record, StoreError> {
+    ) -> Result<ReadingRecord, StoreError> {
         Ok(self.part_of(lookup.find(memtables, self.tenant, self.hash)?, horizon))
     }
 
-    pub(crate) fn part_of(self, stored: StoredRecord, horizon: Horizon) -> Record {
+    pub(crate) fn part_of(self, stored: StoredRecord, horizon: Horizon) -> ReadingRecord {
         let incoming = self.all.iter().map(|fact| (fact.version(), fact.id));
         off_workers_if(stored.is_wide(), || stored.into_part_for(incoming, horizon))
     }
 
     /// The change that these facts make to the record `before`, if any.
-    pub(crate) fn applied_to(self, before: Record, horizon: Horizon) -> Option<Change> {
+    pub(crate) fn applied_to(
+        self,
+        before: ReadingRecord,
+        horizon: Horizon,
+    ) -> Option<RecordChange> {
         let is_change = |fact: &Fact<'_>| before.yields_to(&fact.version(), fact.id, horizon);
         let mut after = self.all.iter().any(is_change).then(|| before.clone())?;
         for fact in self.all {
             after.accept(&fact.version(), fact.id, horizon);
         }
-        Some(Change::new(
+        Some(RecordChange::new(
             (self.tenant.clone(), self.hash),
             before,
             after,
@@ -90,13 +94,13 @@ impl FactsOfId<'_> {
 }
 
 /// See the module documentation.
-pub(crate) struct Facts<'g> {
+pub(crate) struct IdFacts<'g> {
     all: Vec<Fact<'g>>,
     /// Each tenant with its range of `all`, ascending.
     tenants: Vec<(TenantName, Range<usize>)>,
 }
 
-impl<'g> Facts<'g> {
+impl<'g> IdFacts<'g> {
     pub(crate) fn new(readings: impl IntoIterator<Item = (&'g GroupName, ItemHash)>) -> Self {
         let facts = readings.into_iter().filter_map(|(group, hash)| {
             let (version, id) = group.reading_texts()?;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::StoreError;
 use crate::disk::chunk::pointers::{self, ForPointers, prefix_of};
 use crate::disk::chunk::rows::{ForLookups, Searchable};
-use crate::disk::chunk::{ChunkRow, Kind, SortKey};
+use crate::disk::chunk::{ChunkKind, ChunkRow, SortKey};
 use crate::disk::run::Run;
 use crate::disk::run::block::number;
 use crate::disk::run::chunk_reader::ChunkReader;
@@ -55,8 +55,8 @@ pub(super) struct FirstVersions<'r> {
 impl<'r> FirstVersions<'r> {
     pub(super) fn new(runs: impl IntoIterator<Item = &'r Arc<Run>>) -> Self {
         let readers = |run: &'r Arc<Run>| RunReaders {
-            pointers: ChunkReader::new(run, Kind::Pointer, &ForPointers, 1),
-            lines: ChunkReader::new(run, Kind::Line, &ForLookups, BLOCKS_AHEAD),
+            pointers: ChunkReader::new(run, ChunkKind::Pointer, &ForPointers, 1),
+            lines: ChunkReader::new(run, ChunkKind::Line, &ForLookups, BLOCKS_AHEAD),
         };
         let runs = runs.into_iter().filter(|run| run.has_first_versions);
         Self {
@@ -71,7 +71,7 @@ impl<'r> FirstVersions<'r> {
     /// satisfy `may_have`. Returns `false` if it stopped before the end.
     pub(super) fn each(
         &mut self,
-        search: &Search<'_>,
+        search: &FirstVersionSearch<'_>,
         may_have: impl Fn(&Run) -> bool,
         take: Take<'_>,
     ) -> Result<bool, StoreError> {
@@ -90,7 +90,7 @@ impl<'r> FirstVersions<'r> {
     fn each_in(
         &mut self,
         run: usize,
-        search: &Search<'_>,
+        search: &FirstVersionSearch<'_>,
         take: Take<'_>,
     ) -> Result<bool, StoreError> {
         let RunReaders { pointers, lines } = &mut self.runs[run];
@@ -126,7 +126,7 @@ impl<'r> FirstVersions<'r> {
     fn follow(
         &mut self,
         run: usize,
-        search: &Search<'_>,
+        search: &FirstVersionSearch<'_>,
         take: Take<'_>,
     ) -> Result<bool, StoreError> {
         let &least = search.hashes.start();
@@ -200,7 +200,7 @@ impl<'r> FirstVersions<'r> {
 }
 
 /// Which first versions are wanted.
-pub(super) struct Search<'s> {
+pub(super) struct FirstVersionSearch<'s> {
     pub(super) tenant: &'s TenantName,
     pub(super) hashes: RangeInclusive<ItemHash>,
     /// Only those before this time.

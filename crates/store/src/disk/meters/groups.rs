@@ -9,7 +9,9 @@ use std::hash::BuildHasher;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use smallvec::SmallVec;
 
-use headcount_model::{Aggregate, Cell, GroupCells, GroupKey, MeterPageQuery, split_group_key};
+use headcount_model::{
+    Aggregate, BucketAggregate, GroupCells, GroupKey, MeterPageQuery, split_group_key,
+};
 
 /// Sorting up to this many groups needs no allocation.
 const FEW_GROUPS_MAX: usize = 16;
@@ -20,12 +22,12 @@ pub(super) struct Addend {
     pub(super) bucket: usize,
     /// The signed number of lines.
     pub(super) count: i64,
-    pub(super) cell: Cell,
+    pub(super) cell: BucketAggregate,
 }
 
 impl Addend {
     #[inline]
-    fn add_to(&self, cells: &mut [Cell], aggregate: Aggregate) {
+    fn add_to(&self, cells: &mut [BucketAggregate], aggregate: Aggregate) {
         cells[self.bucket] = aggregate.merge(cells[self.bucket], self.cell);
     }
 }
@@ -50,7 +52,12 @@ impl Held {
 
     /// Appends a new group, and returns its index.
     #[inline]
-    fn push(&mut self, key: &str, count: i64, cells: impl IntoIterator<Item = Cell>) -> usize {
+    fn push(
+        &mut self,
+        key: &str,
+        count: i64,
+        cells: impl IntoIterator<Item = BucketAggregate>,
+    ) -> usize {
         let at = self.counts.len() as u32;
         self.groups.push(key, cells);
         self.counts.push(count);
@@ -73,9 +80,9 @@ impl Held {
 
 /// See the module documentation. Keys are those of [`GroupCells`].
 #[derive(Default)]
-pub(super) struct Groups {
+pub(super) struct GroupTable {
     pub(super) aggregate: Aggregate,
-    pub(super) buckets: Vec<Cell>,
+    pub(super) buckets: Vec<BucketAggregate>,
     held: Held,
     groups_max: usize,
     after: Option<String>,
@@ -84,7 +91,7 @@ pub(super) struct Groups {
     key: String,
 }
 
-impl Groups {
+impl GroupTable {
     /// Keeps the first `groups_max` groups whose keys are greater than `after`.
     pub(super) fn new(asked: &MeterPageQuery, after: Option<&GroupKey>, groups_max: usize) -> Self {
         let mut groups = Self::default();

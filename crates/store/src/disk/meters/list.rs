@@ -16,11 +16,13 @@ use std::sync::Arc;
 use super::estimates::marked_times;
 use super::merge::{ChunkMerge, MergedRows, cancel};
 use super::scanner::intersection;
-use super::work::{Stop, Work};
-use crate::disk::chunk::{ChunkRow, Kind, SortKey, meters_of, names_of};
+use super::work::{ReadStop, Work};
+use crate::disk::chunk::{ChunkKind, ChunkRow, SortKey, meters_of, names_of};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
-use headcount_model::{Entry, EntryKey, EntryPage, ListOf, Order, RESERVED_DIMENSION, texts_in};
+use headcount_model::{
+    EntryKey, EntryPage, ListEntry, ListOf, Order, RESERVED_DIMENSION, texts_in,
+};
 
 /// The most lines that a page examines: about a tenth of a second.
 const EXAMINED_MAX: usize = 250_000;
@@ -31,7 +33,7 @@ pub(super) fn page(
     runs: &[Arc<Run>],
     memory: &[Excerpt],
     work: &Work<'_>,
-) -> Result<EntryPage, Stop> {
+) -> Result<EntryPage, ReadStop> {
     let runs = runs
         .iter()
         .filter(|run| run.may_have_lines(&asked.times_ms));
@@ -43,7 +45,7 @@ pub(super) fn page(
     if asked.order == Order::Desc {
         spans.reverse();
     }
-    let mut merge = ChunkMerge::new(Kind::Line, runs, memory, BLOCKS_AHEAD);
+    let mut merge = ChunkMerge::new(ChunkKind::Line, runs, memory, BLOCKS_AHEAD);
     let mut filling = Filling::default();
     for times in spans.iter().map(|it| intersection(it, &asked.times_ms)) {
         if !times.is_empty() && filling.page.end.is_none() {
@@ -70,7 +72,7 @@ impl Filling {
         asked: &ListOf,
         times: Range<u64>,
         work: &Work<'_>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), ReadStop> {
         let page = &mut self.page;
         let first = first_key(asked, &times);
         if !times.contains(&first.time_ms) {
@@ -193,10 +195,10 @@ fn listed<'m>(
 
 /// The line as a list entry, reduced to the query's meters.
 #[inline]
-fn entry_of(line: &ChunkRow<'_>, asked: &ListOf, buffer: &mut String) -> Option<Entry> {
+fn entry_of(line: &ChunkRow<'_>, asked: &ListOf, buffer: &mut String) -> Option<ListEntry> {
     let is_asked = |meter: &str| asked.meters.is_empty() || asked.meters.contains(meter);
     let version = line.version_in(is_asked, buffer)?;
-    Some(Entry {
+    Some(ListEntry {
         hash: line.hash,
         id: (!line.id.is_empty()).then(|| line.id.into()),
         version,

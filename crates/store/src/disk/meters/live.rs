@@ -14,10 +14,10 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use super::backlog::SharedVisit;
-use super::query::Row;
-use super::scanner::{Access, Scanner};
-use super::work::Stop;
-use crate::disk::chunk::Kind;
+use super::query::SelectedRow;
+use super::scanner::{Access, LineScanner};
+use super::work::ReadStop;
+use crate::disk::chunk::ChunkKind;
 use crate::disk::chunk::projection::Projection;
 use crate::disk::chunk::summary::SummaryRange;
 use headcount_model::{Decimal, ItemHash, TenantName};
@@ -50,7 +50,7 @@ impl Negatives {
     }
 
     /// Removes the negative and the cancelled lines from `rows`.
-    fn retain_live(&self, lines: &Projection, rows: &mut Vec<Row>) {
+    fn retain_live(&self, lines: &Projection, rows: &mut Vec<SelectedRow>) {
         let times = lines.times_ms.iter();
         let Some((first, last)) = times.clone().min().zip(times.max()) else {
             return;
@@ -67,7 +67,7 @@ impl Negatives {
     }
 }
 
-impl Scanner<'_> {
+impl LineScanner<'_> {
     /// Visits the live lines, in no order. With [`Access::Summary`], a summary stands for its lines
     /// unless one of its maxima may be cancelled.
     pub(super) fn scan_live(
@@ -75,7 +75,7 @@ impl Scanner<'_> {
         tenant: &TenantName,
         intact: Access,
         visit: SharedVisit<'_>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), ReadStop> {
         let mut window = self.query.times_ms.clone();
         while !window.is_empty() {
             let mut next_end = window.end;
@@ -94,7 +94,7 @@ impl Scanner<'_> {
                 self.merge(tenant, &window, visit)?;
             } else {
                 self.scan_shared(tenant, &window, &access, &mut |lines, mut rows| {
-                    if lines.kind == Kind::Line && !negatives.0.is_empty() {
+                    if lines.kind == ChunkKind::Line && !negatives.0.is_empty() {
                         negatives.retain_live(lines, &mut rows);
                     }
                     visit(lines, rows)
@@ -115,7 +115,7 @@ impl Scanner<'_> {
         &mut self,
         tenant: &TenantName,
         window: &mut Range<u64>,
-    ) -> Result<Negatives, Stop> {
+    ) -> Result<Negatives, ReadStop> {
         let Negatives(mut found) = Negatives::default();
         let end = Cell::new(window.end);
         let access = |range: SummaryRange, _: &[Decimal]| {
@@ -126,7 +126,7 @@ impl Scanner<'_> {
             }
         };
         self.scan(tenant, window, &access, &mut |lines, rows| {
-            for Row { at, .. } in rows {
+            for SelectedRow { at, .. } in rows {
                 if lines.counts[at] < 0 && lines.times_ms[at] < end.get() {
                     *found.entry(fingerprint(lines, at)).or_default().get_mut() += 1;
                 }

@@ -9,11 +9,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::first_versions::{FirstVersions, Search};
+use super::first_versions::{FirstVersionSearch, FirstVersions};
 use crate::StoreError;
 use crate::disk::chunk::rows::ForLookups;
 use crate::disk::chunk::stored_record::StoredRecord;
-use crate::disk::chunk::{Kind, SortKey};
+use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::memtable::Memtable;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
@@ -45,7 +45,7 @@ pub(crate) struct RecordLookup<'r> {
 impl<'r> RecordLookup<'r> {
     pub(crate) fn new(runs: &'r [Arc<Run>]) -> Self {
         let runs = runs.iter().rev().filter(|run| run.has_chunks);
-        let reader = |run: &'r Arc<Run>| ChunkReader::new(run, Kind::Record, &ForLookups, 1);
+        let reader = |run: &'r Arc<Run>| ChunkReader::new(run, ChunkKind::Record, &ForLookups, 1);
         Self {
             records: runs.clone().map(reader).collect(),
             first_versions: FirstVersions::new(runs),
@@ -79,7 +79,7 @@ impl<'r> RecordLookup<'r> {
         }
         // A void outranks every version.
         if !record.narrow.versions.is_void() {
-            let search = Search {
+            let search = FirstVersionSearch {
                 tenant,
                 hashes: hash..=hash,
                 end_ms: u64::MAX,

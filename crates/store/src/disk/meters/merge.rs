@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use crate::StoreError;
 use crate::disk::chunk::codec::Columns;
-use crate::disk::chunk::{Chunk, ChunkRow, Kind, SortKey};
+use crate::disk::chunk::{Chunk, ChunkKind, ChunkRow, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
-use crate::disk::run::chunk_reader::{ChunkReader, Found};
+use crate::disk::run::chunk_reader::{ChunkReader, FoundChunk};
 use headcount_model::{ItemHash, Order, TenantName};
 
 /// The read-ahead per run of a full merge, in blocks.
@@ -66,7 +66,7 @@ struct Cursor {
 
 /// See the module documentation.
 pub(crate) struct ChunkMerge<'r> {
-    kind: Kind,
+    kind: ChunkKind,
     order: Order,
     readers: Vec<ChunkReader<'r>>,
     /// For each reader, its next tenant as of [`Self::tenant_after`]. Empty before that call.
@@ -98,7 +98,7 @@ fn rank(key: SortKey, order: Order) -> SortKey {
 impl<'r> ChunkMerge<'r> {
     /// Creates a merge that reads `blocks_ahead` blocks at a time. It yields no rows before a seek.
     pub(crate) fn new(
-        kind: Kind,
+        kind: ChunkKind,
         runs: impl IntoIterator<Item = &'r Arc<Run>>,
         memory: &'r [Excerpt],
         blocks_ahead: u64,
@@ -183,7 +183,12 @@ impl<'r> ChunkMerge<'r> {
         self.add_cursor((chunk, None), None, key);
     }
 
-    fn add_cursor(&mut self, (chunk, rows): Found<Chunk>, reader: Option<usize>, key: SortKey) {
+    fn add_cursor(
+        &mut self,
+        (chunk, rows): FoundChunk<Chunk>,
+        reader: Option<usize>,
+        key: SortKey,
+    ) {
         let rows = rows.unwrap_or(0..chunk.len());
         let kind = self.kind;
         let at = match self.order {
@@ -231,7 +236,7 @@ impl<'r> ChunkMerge<'r> {
     #[inline]
     pub(crate) fn next(&mut self) -> Result<Option<(SortKey, MergedRows<'_>)>, StoreError> {
         let key = self.advance()?;
-        if key.is_some() && self.kind == Kind::Line && self.places.len() > 1 {
+        if key.is_some() && self.kind == ChunkKind::Line && self.places.len() > 1 {
             cancel(&mut self.places, |place| place.row(&self.cursors));
         }
         Ok(key.map(|key| (key, self.rows())))
@@ -294,7 +299,7 @@ impl<'r> ChunkMerge<'r> {
 impl Cursor {
     /// The rank of the next row; `None` if the chunk is exhausted.
     #[inline]
-    fn rank(&self, kind: Kind, order: Order) -> Option<SortKey> {
+    fn rank(&self, kind: ChunkKind, order: Order) -> Option<SortKey> {
         self.rows
             .contains(&self.at)
             .then(|| rank(self.chunk.key(kind, self.at), order))

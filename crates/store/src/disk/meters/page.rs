@@ -10,12 +10,12 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::edges::CommitView;
-use super::query::Query;
+use super::query::ColumnQuery;
 use super::read_ahead::LaterPage;
-use super::scanner::Scanner;
+use super::scanner::LineScanner;
 use super::small_tenants::SmallTenants;
-use super::tenant_list::{Listed, TenantList};
-use super::work::{Stop, Work};
+use super::tenant_list::{PageTenant, TenantList};
+use super::work::{ReadStop, Work};
 use super::{aggregate, distinct, ranking};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
@@ -47,7 +47,7 @@ pub(super) struct Cached<'r> {
 
 /// What a page is read from.
 pub(super) struct Sources<'r> {
-    pub(super) query: &'r Query<'r>,
+    pub(super) query: &'r ColumnQuery<'r>,
     pub(super) runs: &'r [Arc<Run>],
     pub(super) memory: &'r [Excerpt],
     pub(super) work: &'r Work<'r>,
@@ -57,7 +57,7 @@ pub(super) struct Sources<'r> {
 
 /// A tenant that a thread reads, with the most groups and members that it may have.
 struct Claim {
-    listed: Listed,
+    listed: PageTenant,
     groups_max: usize,
     members_max: usize,
 }
@@ -91,7 +91,7 @@ impl Progress<'_> {
         Some((groups_max - self.groups + 1, members_max))
     }
 
-    fn claim(&mut self, asked: &MeterPageQuery) -> Result<Option<Claim>, Stop> {
+    fn claim(&mut self, asked: &MeterPageQuery) -> Result<Option<Claim>, ReadStop> {
         let Some((groups_max, members_max)) = self.room(asked) else {
             return Ok(None);
         };
@@ -113,8 +113,8 @@ impl Progress<'_> {
 
     /// Whether threads should read the rest. Small tenants do not justify them: they share their
     /// chunks, which each thread would decode again.
-    fn is_worth_threads(&mut self, asked: &MeterPageQuery) -> Result<bool, Stop> {
-        let is_large = |listed: &&Listed| !listed.is_small;
+    fn is_worth_threads(&mut self, asked: &MeterPageQuery) -> Result<bool, ReadStop> {
+        let is_large = |listed: &&PageTenant| !listed.is_small;
         if self.room(asked).is_none() || self.tenants.peek(1)?.front().filter(is_large).is_none() {
             return Ok(false);
         }
@@ -122,7 +122,7 @@ impl Progress<'_> {
         Ok(ahead.len() >= PARALLEL_TENANTS_MIN && ahead.iter().filter(is_large).count() > 1)
     }
 
-    fn finish(mut self, asked: &MeterPageQuery) -> Result<MeterPage, Stop> {
+    fn finish(mut self, asked: &MeterPageQuery) -> Result<MeterPage, ReadStop> {
         let has_more = !self.tenants.peek(1)?.is_empty();
         let last = self.page.tenants.keys().next_back().filter(|_| has_more);
         self.page.end = (last.or(self.tenants.complete_to()).cloned()).map(PageEnd::after);
@@ -135,7 +135,7 @@ impl Progress<'_> {
 /// One thread's readers. Each is made when the first tenant needs it.
 struct Readers<'r> {
     from: &'r Sources<'r>,
-    scanner: Option<Scanner<'r>>,
+    scanner: Option<LineScanner<'r>>,
     small: Option<SmallTenants<'r>>,
 }
 
@@ -151,7 +151,7 @@ impl<'r> Readers<'r> {
     }
 
     /// Adds the next tenant to the page. Returns whether there was one that had room.
-    fn read_next(&mut self, progress: &Mutex<Progress<'_>>) -> Result<bool, Stop> {
+    fn read_next(&mut self, progress: &Mutex<Progress<'_>>) -> Result<bool, ReadStop> {
         let Some(claim) = progress.lock().claim(self.from.query.asked)? else {
             return Ok(false);
         };
@@ -160,9 +160,9 @@ impl<'r> Readers<'r> {
         Ok(true)
     }
 
-    fn read(&mut self, claim: &Claim) -> Result<(TenantCells, Fit), Stop> {
+    fn read(&mut self, claim: &Claim) -> Result<(TenantCells, Fit), ReadStop> {
         let from = self.from;
-        let Listed { tenant, is_small } = &claim.listed;
+        let PageTenant { tenant, is_small } = &claim.listed;
         let asked = from.query.asked;
         let cached = from.cached.as_ref();
         let after = asked.after.as_ref().filter(|end| end.tenant == *tenant);
@@ -189,7 +189,7 @@ impl<'r> Readers<'r> {
         }
         let scanned = self.scan(claim, after);
         // A scan that outlasts its caller counts too, or it would never lead to a table.
-        let counts = matches!(scanned, Ok((_, Fit::All)) | Err(Stop::GaveUp)) && !is_small;
+        let counts = matches!(scanned, Ok((_, Fit::All)) | Err(ReadStop::GaveUp)) && !is_small;
         // A paging's later pages are no scans, and a seeding would drop what they have read ahead.
         let is_later = from.later.is_some() && after.is_some();
         if let Some(cached) = cached.filter(|_| counts && !is_later) {
@@ -202,11 +202,11 @@ impl<'r> Readers<'r> {
         &mut self,
         claim: &Claim,
         after: Option<&GroupKey>,
-    ) -> Result<(TenantCells, Fit), Stop> {
+    ) -> Result<(TenantCells, Fit), ReadStop> {
         let from = self.from;
         let tenant = &claim.listed.tenant;
         let groups_max = claim.groups_max;
-        let new = || Scanner::new(from.query, from.runs, from.memory, from.work);
+        let new = || LineScanner::new(from.query, from.runs, from.memory, from.work);
         let scanner = self.scanner.get_or_insert_with(new);
         scanner.expects_few = claim.listed.is_small;
         let mut cells = match from.later.as_ref().filter(|_| after.is_some()) {
@@ -224,7 +224,7 @@ pub(super) fn read(
     from: &Sources<'_>,
     tenants: TenantList<'_>,
     threads: usize,
-) -> Result<MeterPage, Stop> {
+) -> Result<MeterPage, ReadStop> {
     let progress = Mutex::new(Progress {
         tenants,
         page: MeterPage::default(),
@@ -249,9 +249,9 @@ pub(super) fn read(
     progress.into_inner().finish(asked)
 }
 
-fn read_rest(from: &Sources<'_>, progress: &Mutex<Progress<'_>>) -> Result<(), Stop> {
+fn read_rest(from: &Sources<'_>, progress: &Mutex<Progress<'_>>) -> Result<(), ReadStop> {
     let mut readers = Readers::new(from);
-    let stop = |_: &Stop| progress.lock().has_stopped = true;
+    let stop = |_: &ReadStop| progress.lock().has_stopped = true;
     while readers.read_next(progress).inspect_err(stop)? {}
     Ok(())
 }

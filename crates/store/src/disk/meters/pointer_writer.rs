@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use crate::StoreError;
 use crate::disk::chunk::pointers::{self, Pointer, prefix_of};
-use crate::disk::chunk::{Chunk, Kind, SortKey};
+use crate::disk::chunk::{Chunk, ChunkKind, SortKey};
 use crate::disk::run::Run;
 use crate::disk::run::block::number;
 use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
 use crate::disk::run::merge_iter::hash_of;
 use crate::disk::run::writer::RunWriter;
-use crate::disk::sorter::{RECORD_BYTES, Sorter};
+use crate::disk::sorter::{HashSorter, RECORD_BYTES};
 use headcount_model::TenantName;
 
 /// The count at which a chunk of pointers is full. Tests reach several chunks.
@@ -36,7 +36,7 @@ pub(crate) fn scratch_bytes<'r>(
 }
 
 /// Collects and sorts the pointers of one tenant at a time.
-pub(super) struct PointerWriter(pub(super) Sorter);
+pub(super) struct PointerWriter(pub(super) HashSorter);
 
 impl PointerWriter {
     pub(super) fn add(&mut self, lines: &Chunk) -> Result<(), StoreError> {
@@ -59,7 +59,12 @@ impl PointerWriter {
             let after = std::mem::replace(&mut after, last);
             let encode = |out: &mut Vec<u8>| pointers::encode(open, out);
             let bounds = Bounds { after, last };
-            output.push_chunk(&StoredChunk::new(tenant, Kind::Pointer, bounds, encode))
+            output.push_chunk(&StoredChunk::new(
+                tenant,
+                ChunkKind::Pointer,
+                bounds,
+                encode,
+            ))
         };
         self.0.drain(|sorted| {
             for packed in sorted.iter().map(|record| record.hash()) {

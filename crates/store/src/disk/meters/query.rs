@@ -7,22 +7,22 @@ use std::ops::Range;
 
 use hashbrown::HashMap;
 
-use crate::disk::chunk::projection::{Estimates, Projection, Wanted};
+use crate::disk::chunk::projection::{Estimates, Projection, WantedColumns};
 use crate::disk::chunk::summary::{Detail, Field};
 use crate::disk::totals::table::key_of;
 use headcount_model::{Aggregate, MeterPageQuery, Subset};
 
 /// A selected row of a projection.
 #[derive(Clone, Copy)]
-pub(super) struct Row {
+pub(super) struct SelectedRow {
     pub(super) at: usize,
     pub(super) bucket: usize,
 }
 
-/// See the module documentation. Columns are indexes of [`Wanted::names`].
-pub(super) struct Query<'q> {
+/// See the module documentation. Columns are indexes of [`WantedColumns::names`].
+pub(super) struct ColumnQuery<'q> {
     pub(super) asked: &'q MeterPageQuery,
-    pub(super) wanted: Wanted<'q>,
+    pub(super) wanted: WantedColumns<'q>,
     pub(super) times_ms: Range<u64>,
     /// The column whose distinct values are counted.
     pub(super) counted: Option<usize>,
@@ -30,7 +30,7 @@ pub(super) struct Query<'q> {
     by: Vec<usize>,
 }
 
-impl<'q> Query<'q> {
+impl<'q> ColumnQuery<'q> {
     pub(super) fn new(asked: &'q MeterPageQuery) -> Self {
         Self::between(asked, asked.boundaries_ms())
     }
@@ -57,7 +57,7 @@ impl<'q> Query<'q> {
             asked,
             counted: asked.distinct.as_ref().map(|of| column(&of.name)),
             by: asked.by.iter().map(&mut column).collect(),
-            wanted: Wanted {
+            wanted: WantedColumns {
                 meter: &asked.meter,
                 filter: (asked.filter.iter())
                     .map(|(name, texts)| (column(name), texts.iter().map(String::as_str).collect()))
@@ -122,7 +122,7 @@ impl<'q> Query<'q> {
     }
 
     /// The matching lines within `times`, a subrange of the period. The lines may be unsorted.
-    pub(super) fn rows_within(&self, lines: &Projection, times: &Range<u64>) -> Vec<Row> {
+    pub(super) fn rows_within(&self, lines: &Projection, times: &Range<u64>) -> Vec<SelectedRow> {
         let mut rows = Vec::with_capacity(lines.len());
         let mut bucket = 0;
         let mut bucket_times = 0..0;
@@ -131,7 +131,7 @@ impl<'q> Query<'q> {
                 if !bucket_times.contains(time_ms) {
                     (bucket, bucket_times) = self.bucket(*time_ms).unwrap_or_default();
                 }
-                rows.push(Row { at, bucket });
+                rows.push(SelectedRow { at, bucket });
             }
         }
         rows
@@ -139,7 +139,11 @@ impl<'q> Query<'q> {
 
     /// A small number for each row, and a bound of these numbers. Rows with equal numbers are in
     /// one group. A group may have several numbers.
-    pub(super) fn group_codes(&self, projection: &Projection, rows: &[Row]) -> (Vec<usize>, usize) {
+    pub(super) fn group_codes(
+        &self,
+        projection: &Projection,
+        rows: &[SelectedRow],
+    ) -> (Vec<usize>, usize) {
         let mut dimensions = self.by.iter().map(|column| &projection.dimensions[*column]);
         let Some(first) = dimensions.next() else {
             return (vec![0; rows.len()], 1);

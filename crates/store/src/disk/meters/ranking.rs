@@ -13,11 +13,13 @@ use std::collections::BinaryHeap;
 use hashbrown::HashSet;
 
 use super::aggregate::{add_rows, fill_slice, scan};
-use super::groups::Groups;
-use super::scanner::Scanner;
-use super::work::Stop;
+use super::groups::GroupTable;
+use super::scanner::LineScanner;
+use super::work::ReadStop;
 use crate::disk::totals::slice::Slice;
-use headcount_model::{Aggregate, Cell, DIMENSION_BYTES_MAX, Decimal, TenantCells, TenantName};
+use headcount_model::{
+    Aggregate, BucketAggregate, DIMENSION_BYTES_MAX, Decimal, TenantCells, TenantName,
+};
 
 /// Without becoming a long scan, the totals may take the memory of this many pages. A coordinator
 /// reserves that much for copies of the page, which exist only after the totals are dropped.
@@ -27,11 +29,11 @@ const SLICE_BYTES_MAX: usize = if cfg!(test) { 64 << 10 } else { 32 << 20 };
 
 /// The keys of the `top` greatest groups. More than `reserved_bytes` make the read a long scan.
 fn winners(
-    scanner: &mut Scanner<'_>,
+    scanner: &mut LineScanner<'_>,
     tenant: &TenantName,
     top: usize,
     reserved_bytes: usize,
-) -> Result<HashSet<String>, Stop> {
+) -> Result<HashSet<String>, ReadStop> {
     let aggregate = scanner.query.asked.aggregate;
     let work = scanner.work;
     let bytes_max = |bytes| {
@@ -64,11 +66,11 @@ fn winners(
 /// Replaces the tenant's first groups by the winners, if the query asks for a ranking, more pages
 /// would follow, and the winners fit. `groups_max` includes one group beyond the page.
 pub(super) fn keep_winners(
-    scanner: &mut Scanner<'_>,
+    scanner: &mut LineScanner<'_>,
     tenant: &TenantName,
     cells: &mut TenantCells,
     groups_max: usize,
-) -> Result<(), Stop> {
+) -> Result<(), ReadStop> {
     let query = scanner.query;
     let asked = scanner.query.asked;
     let has_totals = !matches!(asked.aggregate, Aggregate::Distinct | Aggregate::Digest);
@@ -77,11 +79,11 @@ pub(super) fn keep_winners(
         return Ok(());
     };
     cells.groups.clear();
-    let group_bytes =
-        asked.period.buckets() * size_of::<Cell>() + asked.by.len() * DIMENSION_BYTES_MAX;
+    let group_bytes = asked.period.buckets() * size_of::<BucketAggregate>()
+        + asked.by.len() * DIMENSION_BYTES_MAX;
     let reserved_bytes = PAGES_OF_MEMORY * groups_max * group_bytes;
     let winners = winners(scanner, tenant, top, reserved_bytes)?;
-    let mut groups = Groups::new(asked, None, groups_max);
+    let mut groups = GroupTable::new(asked, None, groups_max);
     let mut key = String::new();
     scan(scanner, tenant, &mut |from, mut rows| {
         rows.retain(|row| winners.contains(query.key_of(from, row.at, &mut key)));

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use super::aggregate::{self, fill_slice};
 use super::edges::CommitView;
-use super::query::Query;
-use super::scanner::Scanner;
-use super::work::Stop;
+use super::query::ColumnQuery;
+use super::scanner::LineScanner;
+use super::work::ReadStop;
 use crate::disk::totals::pagings::{Ahead, Paging};
 use crate::disk::totals::slice::Slice;
 use headcount_model::{GroupCells, GroupKey, MeterPageQuery, PageEnd, TenantCells, TenantName};
@@ -48,8 +48,8 @@ impl<'p> LaterPage<'p> {
     }
 
     /// Like [`aggregate::read`].
-    pub(super) fn read(&self, groups_max: usize) -> Result<TenantCells, Stop> {
-        let period = Query::new(self.asked).times_ms;
+    pub(super) fn read(&self, groups_max: usize) -> Result<TenantCells, ReadStop> {
+        let period = ColumnQuery::new(self.asked).times_ms;
         let kept = self
             .paging
             .ahead()
@@ -82,11 +82,11 @@ impl<'p> LaterPage<'p> {
         Ok(cells)
     }
 
-    fn within<T>(&self, times: Range<u64>, read: impl FnOnce(&mut Scanner<'_>) -> T) -> T {
-        let mut query = Query::new(self.asked);
+    fn within<T>(&self, times: Range<u64>, read: impl FnOnce(&mut LineScanner<'_>) -> T) -> T {
+        let mut query = ColumnQuery::new(self.asked);
         let commit = self.commit;
         query.times_ms = times;
-        read(&mut Scanner::new(
+        read(&mut LineScanner::new(
             &query,
             commit.runs,
             commit.memory,
@@ -127,7 +127,7 @@ impl<'p> LaterPage<'p> {
 
     /// Reads ahead from this page on, in the memory that the cache has for seeding. `None` if that
     /// is in use, or if commits change the whole period.
-    fn read_ahead(&self, groups_max: usize) -> Result<Option<(TenantCells, u64)>, Stop> {
+    fn read_ahead(&self, groups_max: usize) -> Result<Option<(TenantCells, u64)>, ReadStop> {
         let times = self.paging.settled_times();
         let cache = self.commit.cache;
         let permit = self.commit.permit.filter(|_| !times.is_empty());

@@ -11,12 +11,12 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::first_versions::{FirstVersions, Search};
+use super::first_versions::{FirstVersionSearch, FirstVersions};
 use super::merge::{BLOCKS_AHEAD, ChunkMerge, MergedRows};
 use super::segments::Segments;
 use crate::StoreError;
 use crate::disk::chunk::pointers::{hashes_of, prefix_of, sort_key};
-use crate::disk::chunk::{Chunk, ChunkRow, Kind, SortKey};
+use crate::disk::chunk::{Chunk, ChunkKind, ChunkRow, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::sorter::Scratch;
@@ -54,14 +54,14 @@ impl Source {
 }
 
 /// A tenant's first versions whose hashes have some prefixes.
-pub(super) struct Window {
+pub(super) struct HashWindow {
     tenant: TenantName,
     prefixes: RangeInclusive<u32>,
     rows: Arc<Chunk>,
     source: Source,
 }
 
-impl Window {
+impl HashWindow {
     /// The prefixes that the next window should try; `None` after the last.
     fn following(&self) -> Option<RangeInclusive<u32>> {
         let start = self.prefixes.end().checked_add(1)?;
@@ -82,7 +82,7 @@ pub(super) struct RecordMerge<'r> {
     scratch: &'r Scratch,
     end_ms: u64,
     /// The present window. A later merge of the same sources can take it over.
-    pub(super) window: Option<Window>,
+    pub(super) window: Option<HashWindow>,
 }
 
 impl<'r> RecordMerge<'r> {
@@ -98,8 +98,8 @@ impl<'r> RecordMerge<'r> {
         };
         let with_lines = runs.iter().filter(has_any);
         Self {
-            records: ChunkMerge::new(Kind::Record, runs, memory, BLOCKS_AHEAD),
-            lines: ChunkMerge::new(Kind::Line, with_lines.clone(), &[], 1),
+            records: ChunkMerge::new(ChunkKind::Record, runs, memory, BLOCKS_AHEAD),
+            lines: ChunkMerge::new(ChunkKind::Line, with_lines.clone(), &[], 1),
             in_runs: FirstVersions::new(with_lines),
             runs,
             memory,
@@ -122,7 +122,8 @@ impl<'r> RecordMerge<'r> {
     /// Seeks to `key` in a tenant's ids.
     pub(super) fn seek(&mut self, tenant: &TenantName, key: SortKey) -> Result<(), StoreError> {
         let prefix = prefix_of(key.hash);
-        let fits = |window: &Window| window.tenant == *tenant && window.prefixes.contains(&prefix);
+        let fits =
+            |window: &HashWindow| window.tenant == *tenant && window.prefixes.contains(&prefix);
         if self.end_ms > 0 && !self.window.as_ref().is_some_and(fits) {
             self.read_window(tenant, prefix..=u32::MAX)?;
         }
@@ -173,8 +174,8 @@ impl<'r> RecordMerge<'r> {
                 source = begun.unwrap_or_else(|error| Source::without_file(&error));
             }
         }
-        rows.sort(Kind::Record);
-        self.window = Some(Window {
+        rows.sort(ChunkKind::Record);
+        self.window = Some(HashWindow {
             tenant: tenant.clone(),
             prefixes,
             rows: Arc::new(rows),
@@ -195,7 +196,7 @@ impl<'r> RecordMerge<'r> {
         } else {
             source.window_bytes_max()
         };
-        let search = Search {
+        let search = FirstVersionSearch {
             tenant,
             hashes: hashes_of(prefixes),
             end_ms: self.end_ms,
@@ -228,7 +229,7 @@ impl<'r> RecordMerge<'r> {
             row.is_first && row.time_ms < search.end_ms && prefixes.contains(&prefix_of(row.hash))
         };
         let in_memory = self.memory.iter();
-        let mut in_memory = in_memory.flat_map(|excerpt| excerpt.sorted(tenant, Kind::Line));
+        let mut in_memory = in_memory.flat_map(|excerpt| excerpt.sorted(tenant, ChunkKind::Line));
         Ok(in_memory.all(|lines| lines.rows().filter(is_wanted).all(|row| take(&row))))
     }
 }

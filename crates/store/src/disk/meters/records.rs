@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use super::merge::MergedRows;
-use super::record_merge::{RecordMerge, Window};
+use super::record_merge::{HashWindow, RecordMerge};
 use crate::disk::chunk::entries::counting_meters;
-use crate::disk::chunk::record::Record;
+use crate::disk::chunk::record::ReadingRecord;
 use crate::disk::chunk::{ChunkRow, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
@@ -23,12 +23,12 @@ const BYTES_AT_ONCE: usize = 1 << 20;
 pub(crate) struct IdRecord {
     pub(crate) tenant: TenantName,
     pub(crate) hash: ItemHash,
-    pub(crate) record: Record,
+    pub(crate) record: ReadingRecord,
 }
 
 /// The union of the rows of one id.
-pub(crate) fn union(rows: MergedRows<'_>) -> Record {
-    let mut record = Record::default();
+pub(crate) fn union(rows: MergedRows<'_>) -> ReadingRecord {
+    let mut record = ReadingRecord::default();
     rows.iter().for_each(|row| record.add_row(&row));
     record
 }
@@ -49,7 +49,7 @@ pub(crate) struct Records {
     scratch: Scratch,
     /// The key at which the next batch starts; `None` before the first batch.
     next: Option<(TenantName, SortKey)>,
-    window: Option<Window>,
+    window: Option<HashWindow>,
     has_ended: bool,
 }
 

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::backlog::{BLOCKS_AHEAD, Backlog, Piece, SharedVisit, each_chunk};
+use super::backlog::{BLOCKS_AHEAD, Piece, SharedVisit, UnreadPieces, each_chunk};
 use super::merge::ChunkMerge;
-use super::query::{Query, Row};
-use super::work::{Stop, Work};
-use crate::disk::chunk::projection::{Projection, Wanted};
+use super::query::{ColumnQuery, SelectedRow};
+use super::work::{ReadStop, Work};
+use crate::disk::chunk::projection::{Projection, WantedColumns};
 use crate::disk::chunk::summary::{RANGE_LINES_MIN, SummaryRange};
-use crate::disk::chunk::{Chunk, Kind, SortKey};
+use crate::disk::chunk::{Chunk, ChunkKind, SortKey};
 use crate::disk::memtable::excerpt::{CHUNK_ROWS, Excerpt, LineChunk, TenantChunks};
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
@@ -33,19 +33,20 @@ pub(super) enum Access {
 pub(super) type Choose<'c> = &'c dyn Fn(SummaryRange, &[Decimal]) -> Access;
 
 /// Takes the selected rows of a chunk of lines or summaries.
-pub(super) type Visit<'v> = &'v mut dyn FnMut(&Projection, Vec<Row>) -> Result<(), Stop>;
+pub(super) type Visit<'v> =
+    &'v mut dyn FnMut(&Projection, Vec<SelectedRow>) -> Result<(), ReadStop>;
 
 /// Takes the lines that a pass leaves to other threads.
-type Defer<'d, 'r> = &'d mut dyn FnMut(Piece<'r>) -> Result<(), Stop>;
+type Defer<'d, 'r> = &'d mut dyn FnMut(Piece<'r>) -> Result<(), ReadStop>;
 
 struct RunReaders<'r> {
-    summaries: ChunkReader<'r, Wanted<'r>>,
-    lines: ChunkReader<'r, Wanted<'r>>,
+    summaries: ChunkReader<'r, WantedColumns<'r>>,
+    lines: ChunkReader<'r, WantedColumns<'r>>,
 }
 
 /// See the module documentation. It is cheapest if the tenants ascend.
-pub(super) struct Scanner<'r> {
-    pub(super) query: &'r Query<'r>,
+pub(super) struct LineScanner<'r> {
+    pub(super) query: &'r ColumnQuery<'r>,
     pub(super) work: &'r Work<'r>,
     memory: &'r [Excerpt],
     runs: Vec<RunReaders<'r>>,
@@ -54,9 +55,9 @@ pub(super) struct Scanner<'r> {
     pub(super) expects_few: bool,
 }
 
-impl<'r> Scanner<'r> {
+impl<'r> LineScanner<'r> {
     pub(super) fn new(
-        query: &'r Query<'r>,
+        query: &'r ColumnQuery<'r>,
         runs: &'r [Arc<Run>],
         memory: &'r [Excerpt],
         work: &'r Work<'r>,
@@ -66,15 +67,15 @@ impl<'r> Scanner<'r> {
                 .filter(|run| run.may_have_lines(&query.times_ms))
         };
         let readers = |run: &'r Arc<Run>| RunReaders {
-            summaries: ChunkReader::new(run, Kind::Summary, &query.wanted, 1),
-            lines: ChunkReader::new(run, Kind::Line, &query.wanted, BLOCKS_AHEAD),
+            summaries: ChunkReader::new(run, ChunkKind::Summary, &query.wanted, 1),
+            lines: ChunkReader::new(run, ChunkKind::Line, &query.wanted, BLOCKS_AHEAD),
         };
         Self {
             query,
             work,
             memory,
             runs: dated().map(readers).collect(),
-            merge: ChunkMerge::new(Kind::Line, dated(), memory, BLOCKS_AHEAD),
+            merge: ChunkMerge::new(ChunkKind::Line, dated(), memory, BLOCKS_AHEAD),
             expects_few: false,
         }
     }
@@ -108,7 +109,7 @@ impl<'r> Scanner<'r> {
         times: &Range<u64>,
         access: Choose<'_>,
         visit: Visit<'_>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), ReadStop> {
         self.read_sources(self.pass(tenant, times, access, visit))
     }
 
@@ -120,12 +121,12 @@ impl<'r> Scanner<'r> {
         times: &Range<u64>,
         access: Choose<'_>,
         visit: SharedVisit<'_>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), ReadStop> {
         if self.work.threads < 2 {
             return self.scan(tenant, times, access, visit);
         }
         let visit = &Mutex::new(visit);
-        let mut backlog = Backlog {
+        let mut backlog = UnreadPieces {
             query: self.query,
             work: self.work,
             tenant,
@@ -140,7 +141,7 @@ impl<'r> Scanner<'r> {
         backlog.drain()
     }
 
-    fn read_sources(&mut self, mut pass: Pass<'_, 'r>) -> Result<(), Stop> {
+    fn read_sources(&mut self, mut pass: Pass<'_, 'r>) -> Result<(), ReadStop> {
         let tenant = pass.tenant;
         let times = &pass.times.clone();
         pass.read_few(self.memory)?;
@@ -155,7 +156,7 @@ impl<'r> Scanner<'r> {
         tenant: &TenantName,
         times: &Range<u64>,
         visit: Visit<'_>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), ReadStop> {
         let mut pass = self.pass(tenant, times, &|_, _| Access::Lines, visit);
         let mut left = Chunk::default();
         self.merge
@@ -188,7 +189,7 @@ pub(super) fn intersection<T: Ord + Copy>(one: &Range<T>, other: &Range<T>) -> R
 
 /// One pass over one tenant.
 struct Pass<'p, 'r> {
-    query: &'p Query<'p>,
+    query: &'p ColumnQuery<'p>,
     work: &'p Work<'p>,
     tenant: &'p TenantName,
     times: Range<u64>,
@@ -199,20 +200,24 @@ struct Pass<'p, 'r> {
 }
 
 impl<'r> Pass<'_, 'r> {
-    fn visit_rows(&mut self, projection: &Projection, rows: Vec<Row>) -> Result<(), Stop> {
+    fn visit_rows(
+        &mut self,
+        projection: &Projection,
+        rows: Vec<SelectedRow>,
+    ) -> Result<(), ReadStop> {
         if !rows.is_empty() {
             (self.visit)(projection, rows)?;
         }
         self.work.count(projection.len())
     }
 
-    fn read_chunk(&mut self, lines: &Chunk, times: &Range<u64>) -> Result<(), Stop> {
-        let lines = self.query.wanted.project(lines, Kind::Line);
+    fn read_chunk(&mut self, lines: &Chunk, times: &Range<u64>) -> Result<(), ReadStop> {
+        let lines = self.query.wanted.project(lines, ChunkKind::Line);
         self.visit_rows(&lines, self.query.rows_within(&lines, times))
     }
 
     /// Visits the lines in memory that are in no chunk.
-    fn read_few(&mut self, memory: &[Excerpt]) -> Result<(), Stop> {
+    fn read_few(&mut self, memory: &[Excerpt]) -> Result<(), ReadStop> {
         let tenant = self.tenant;
         let times = self.times.clone();
         let mut chunks = memory.iter().filter_map(|from| from.few_lines(tenant));
@@ -221,7 +226,7 @@ impl<'r> Pass<'_, 'r> {
 
     /// Visits the summaries that can stand for their lines. Returns the time ranges whose lines
     /// must be read instead.
-    fn read_summaries(&mut self, summaries: &Projection) -> Result<Vec<Range<u64>>, Stop> {
+    fn read_summaries(&mut self, summaries: &Projection) -> Result<Vec<Range<u64>>, ReadStop> {
         let mut selected = Vec::new();
         let mut unsummed = Vec::new();
         let mut rows = 0..0;
@@ -243,7 +248,7 @@ impl<'r> Pass<'_, 'r> {
                 Access::Summary | Access::Lines => None,
             };
             match bucket {
-                Some(bucket) => selected.extend(rows.clone().map(|at| Row { at, bucket })),
+                Some(bucket) => selected.extend(rows.clone().map(|at| SelectedRow { at, bucket })),
                 None => unsummed.push(times),
             }
         }
@@ -252,7 +257,7 @@ impl<'r> Pass<'_, 'r> {
         Ok(unsummed)
     }
 
-    fn read_chunks(&mut self, chunks: &'r [LineChunk], times: &Range<u64>) -> Result<(), Stop> {
+    fn read_chunks(&mut self, chunks: &'r [LineChunk], times: &Range<u64>) -> Result<(), ReadStop> {
         self.times = times.clone();
         if times.is_empty() {
             return Ok(());
@@ -260,7 +265,10 @@ impl<'r> Pass<'_, 'r> {
         chunks.iter().try_for_each(|chunk| self.read_memory(chunk))
     }
 
-    fn read_memory(&mut self, LineChunk { lines, summary, .. }: &'r LineChunk) -> Result<(), Stop> {
+    fn read_memory(
+        &mut self,
+        LineChunk { lines, summary, .. }: &'r LineChunk,
+    ) -> Result<(), ReadStop> {
         let period = &self.times.clone();
         let Some(summary) = summary else {
             // The edge of a rolling window is far from the newest lines.
@@ -270,7 +278,7 @@ impl<'r> Pass<'_, 'r> {
             return self.read_chunk(lines, period);
         };
         let [first, end] = [period.start, period.end]
-            .map(|time_ms| lines.partition_point(Kind::Line, |key| key.time_ms < time_ms));
+            .map(|time_ms| lines.partition_point(ChunkKind::Line, |key| key.time_ms < time_ms));
         if first >= end {
             return Ok(());
         } else if end - first < lines.len() {
@@ -278,10 +286,11 @@ impl<'r> Pass<'_, 'r> {
             let part = self
                 .query
                 .wanted
-                .project_part(lines, first..end, Kind::Line);
+                .project_part(lines, first..end, ChunkKind::Line);
             return self.visit_rows(&part, self.query.rows_within(&part, period));
         }
-        let unsummed = self.read_summaries(&self.query.wanted.project(summary, Kind::Summary))?;
+        let unsummed =
+            self.read_summaries(&self.query.wanted.project(summary, ChunkKind::Summary))?;
         let read = |times| match &mut self.defer {
             Some(defer) => defer(Piece::InMemory(lines, times)),
             None => self.read_chunk(lines, &times),
@@ -289,7 +298,7 @@ impl<'r> Pass<'_, 'r> {
         unsummed.into_iter().try_for_each(read)
     }
 
-    fn read_run(&mut self, run: &mut RunReaders<'r>) -> Result<(), Stop> {
+    fn read_run(&mut self, run: &mut RunReaders<'r>) -> Result<(), ReadStop> {
         let period = &self.times.clone();
         if intersection(period, &run.lines.run.rows.times_ms()).is_empty() {
             return Ok(());
@@ -324,9 +333,9 @@ impl<'r> Pass<'_, 'r> {
     /// Visits a run's lines within `times`.
     fn read_lines(
         &mut self,
-        reader: &mut ChunkReader<'_, Wanted<'_>>,
+        reader: &mut ChunkReader<'_, WantedColumns<'_>>,
         times: &Range<u64>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), ReadStop> {
         each_chunk(reader, self.tenant, times, |lines| {
             self.visit_rows(lines, self.query.rows_within(lines, times))
         })

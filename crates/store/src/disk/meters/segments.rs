@@ -12,9 +12,9 @@ use std::sync::Arc;
 use super::first_versions::Take;
 use super::merge::{BLOCKS_AHEAD, ChunkMerge};
 use crate::StoreError;
-use crate::disk::chunk::codec::{Columns, Decoder, Encoder, Part};
+use crate::disk::chunk::codec::{Columns, DecodedChunk, Decoder, Encoder};
 use crate::disk::chunk::pointers::prefix_of;
-use crate::disk::chunk::{Chunk, Kind, SortKey};
+use crate::disk::chunk::{Chunk, ChunkKind, SortKey};
 use crate::disk::run::Run;
 use crate::disk::sorter::{Scratch, ScratchFile};
 use headcount_model::{Order, TenantName};
@@ -65,7 +65,7 @@ impl Segments {
             return Ok(());
         };
         let runs = runs.iter().filter(|run| run.has_first_versions);
-        let mut lines = ChunkMerge::new(Kind::Line, runs, &[], BLOCKS_AHEAD);
+        let mut lines = ChunkMerge::new(ChunkKind::Line, runs, &[], BLOCKS_AHEAD);
         lines.seek(tenant, start, Order::Asc)?;
         let mut rows = Chunk::default();
         let mut passed = 0;
@@ -78,7 +78,7 @@ impl Segments {
             (found.iter().filter(|row| row.is_first)).for_each(|row| rows.push(&row));
             passed += 1;
         }
-        rows.sort(Kind::Record);
+        rows.sort(ChunkKind::Record);
         self.write(&rows)
     }
 
@@ -90,7 +90,7 @@ impl Segments {
         for first in (0..rows.len()).step_by(chunk_rows) {
             let chunk = rows.part(first..rows.len().min(first + chunk_rows));
             let start = encoded.len();
-            encoder.encode(&chunk.split(), Kind::Record, &mut encoded);
+            encoder.encode(&chunk.split(), ChunkKind::Record, &mut encoded);
             let offset = |at: usize| self.file.len() + at as u64;
             segment.push(Placed {
                 prefixes: [0, chunk.len() - 1].map(|at| prefix_of(chunk.row(at).hash)),
@@ -117,7 +117,8 @@ impl Segments {
                 bytes.resize((placed.bytes.end - placed.bytes.start) as usize, 0);
                 self.file.read_at(&mut bytes, placed.bytes.start)?;
                 let intact = Some(&bytes).filter(|bytes| crc32fast::hash(bytes) == placed.checksum);
-                let chunk = intact.and_then(|bytes| Columns::Hashes.decode(bytes, Kind::Record));
+                let chunk =
+                    intact.and_then(|bytes| Columns::Hashes.decode(bytes, ChunkKind::Record));
                 let chunk = chunk.ok_or_else(|| self.file.damaged())?;
                 let mut rows = (chunk.rows()).filter(|row| prefixes.contains(&prefix_of(row.hash)));
                 if !rows.all(|row| take(&row)) {

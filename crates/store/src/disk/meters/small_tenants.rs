@@ -8,12 +8,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::aggregate::cell_of;
-use super::groups::{Addend, Groups};
-use super::query::Query;
-use super::work::{Stop, Work};
-use crate::disk::chunk::projection::{Projection, Wanted};
+use super::groups::{Addend, GroupTable};
+use super::query::ColumnQuery;
+use super::work::{ReadStop, Work};
+use crate::disk::chunk::projection::{Projection, WantedColumns};
 use crate::disk::chunk::summary::RANGE_LINES_MIN;
-use crate::disk::chunk::{Kind, SortKey};
+use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::memtable::excerpt::{Excerpt, LineChunk};
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
@@ -26,17 +26,17 @@ const BLOCKS_AHEAD: u64 = 4;
 
 /// See the module documentation. It is cheapest if the tenants ascend.
 pub(super) struct SmallTenants<'r> {
-    query: &'r Query<'r>,
+    query: &'r ColumnQuery<'r>,
     work: &'r Work<'r>,
     memory: &'r [Excerpt],
-    runs: Vec<ChunkReader<'r, Wanted<'r>>>,
+    runs: Vec<ChunkReader<'r, WantedColumns<'r>>>,
     /// Kept for its memory.
-    groups: Groups,
+    groups: GroupTable,
 }
 
 impl<'r> SmallTenants<'r> {
     pub(super) fn new(
-        query: &'r Query<'r>,
+        query: &'r ColumnQuery<'r>,
         runs: &'r [Arc<Run>],
         memory: &'r [Excerpt],
         work: &'r Work<'r>,
@@ -45,13 +45,13 @@ impl<'r> SmallTenants<'r> {
             .iter()
             .filter(|run| run.may_have_lines(&query.times_ms));
         let reader =
-            |run: &'r Arc<Run>| ChunkReader::new(run, Kind::Line, &query.wanted, BLOCKS_AHEAD);
+            |run: &'r Arc<Run>| ChunkReader::new(run, ChunkKind::Line, &query.wanted, BLOCKS_AHEAD);
         Self {
             query,
             work,
             memory,
             runs: dated.map(reader).collect(),
-            groups: Groups::default(),
+            groups: GroupTable::default(),
         }
     }
 
@@ -61,7 +61,7 @@ impl<'r> SmallTenants<'r> {
         tenant: &TenantName,
         after: Option<&GroupKey>,
         groups_max: usize,
-    ) -> Result<Option<TenantCells>, Stop> {
+    ) -> Result<Option<TenantCells>, ReadStop> {
         if self.query.asked.aggregate == Aggregate::Distinct {
             return Ok(None);
         }
@@ -81,7 +81,7 @@ impl<'r> SmallTenants<'r> {
     }
 
     /// Returns whether all lines in memory were added.
-    fn add_memory(&mut self, tenant: &TenantName) -> Result<bool, Stop> {
+    fn add_memory(&mut self, tenant: &TenantName) -> Result<bool, ReadStop> {
         for excerpt in self.memory {
             if !excerpt
                 .few_versions(tenant)
@@ -94,7 +94,7 @@ impl<'r> SmallTenants<'r> {
                 .into_iter()
                 .flat_map(|own| &own.lines);
             for LineChunk { lines, .. } in chunks {
-                let project = || self.query.wanted.project(lines, Kind::Line);
+                let project = || self.query.wanted.project(lines, ChunkKind::Line);
                 if lines.len() >= RANGE_LINES_MIN || !self.add(&project(), 0..lines.len())? {
                     return Ok(false);
                 }
@@ -135,7 +135,7 @@ impl<'r> SmallTenants<'r> {
     }
 
     /// Returns whether all lines in runs were added.
-    fn add_runs(&mut self, tenant: &TenantName) -> Result<bool, Stop> {
+    fn add_runs(&mut self, tenant: &TenantName) -> Result<bool, ReadStop> {
         let start = SortKey::first_at(self.query.times_ms.start);
         for at in 0..self.runs.len() {
             let Some((lines, shared)) = self.runs[at].seek_rows(tenant, start)? else {
@@ -152,7 +152,7 @@ impl<'r> SmallTenants<'r> {
     }
 
     /// Returns `false` at a negative line, unless the measure can subtract it.
-    fn add(&mut self, lines: &Projection, rows: Range<usize>) -> Result<bool, Stop> {
+    fn add(&mut self, lines: &Projection, rows: Range<usize>) -> Result<bool, ReadStop> {
         self.work.count(rows.len())?;
         let query = self.query;
         let aggregate = self.query.asked.aggregate;

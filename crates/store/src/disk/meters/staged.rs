@@ -11,7 +11,7 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::facts::{Fact, FactsOfId};
 use crate::StoreError;
-use crate::disk::chunk::record::{Change, FirstVersion, Record, StagedChange};
+use crate::disk::chunk::record::{FirstVersion, ReadingRecord, RecordChange, StagedChange};
 use crate::disk::memtable::meters::Meters;
 use crate::disk::run::block::number;
 use headcount_model::{GroupName, Horizon, ItemHash, Miss, TenantName, Version, Versions};
@@ -59,7 +59,7 @@ fn digest_of(hasher: &DefaultHashBuilder, (tenant, hash): (&TenantName, ItemHash
 
 /// The result of staging readings.
 #[derive(Default)]
-pub(crate) struct Outcome<'f> {
+pub(crate) struct StagingOutcome<'f> {
     /// The horizon that the readings are judged by.
     pub(crate) horizon: Horizon,
     /// The readings that change a record, as the journal gets them.
@@ -75,9 +75,9 @@ pub(crate) fn is_correction(known: &Versions, version: &Version, miss: Option<Mi
     miss.is_none() && !known.is_empty() && known.yields_to(version)
 }
 
-impl<'f> Outcome<'f> {
+impl<'f> StagingOutcome<'f> {
     /// Adds facts to a record, and notes each fact's outcome.
-    fn add(&mut self, facts: FactsOfId<'f>, record: &mut Record, is_journaled: bool) {
+    fn add(&mut self, facts: FactsOfId<'f>, record: &mut ReadingRecord, is_journaled: bool) {
         for fact in facts.all {
             let version = fact.version();
             let miss = record.versions.miss_at(&version, self.horizon);
@@ -114,8 +114,8 @@ impl StagedReadings {
     pub(crate) fn add<'f>(
         &mut self,
         facts: FactsOfId<'f>,
-        look_up: impl FnOnce() -> Result<Record, StoreError>,
-        outcome: &mut Outcome<'f>,
+        look_up: impl FnOnce() -> Result<ReadingRecord, StoreError>,
+        outcome: &mut StagingOutcome<'f>,
     ) -> Result<(), StoreError> {
         let FactsOfId { tenant, hash, all } = facts;
         let horizon = outcome.horizon;
@@ -159,7 +159,7 @@ impl StagedReadings {
             } else if !before.versions.is_empty() {
                 self.displaced.add(DISPLACED_BYTES + 2 * before.bytes());
             }
-            StagedChange::Other(Box::new(Change::new(
+            StagedChange::Other(Box::new(RecordChange::new(
                 (tenant, hash),
                 before,
                 after,

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use super::work::{Stop, Work};
+use super::work::{ReadStop, Work};
 use crate::StoreError;
 use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::{SEPARATOR, Section, past, shape_count, tenant_of};
@@ -16,7 +16,7 @@ use headcount_model::{ErasedTenants, MeterPageQuery, TenantName, TenantSpan};
 const SMALL_LINES_MAX: u64 = if cfg!(test) { 8 } else { 64 };
 
 /// A tenant of a page.
-pub(super) struct Listed {
+pub(super) struct PageTenant {
     pub(super) tenant: TenantName,
     /// Whether the tenant has so few lines of the meter that a running total and summaries
     /// would cost more than the scan. The only tenant of a query is never small.
@@ -36,7 +36,7 @@ pub(super) struct TenantList<'l> {
     is_within_span: bool,
     /// How many more tenants may be found.
     left: usize,
-    ahead: VecDeque<Listed>,
+    ahead: VecDeque<PageTenant>,
     key: Vec<u8>,
 }
 
@@ -68,7 +68,7 @@ impl<'l> TenantList<'l> {
     }
 
     /// The next tenants: at least `count` of them, unless the list ends before.
-    pub(super) fn peek(&mut self, count: usize) -> Result<&VecDeque<Listed>, Stop> {
+    pub(super) fn peek(&mut self, count: usize) -> Result<&VecDeque<PageTenant>, ReadStop> {
         while self.ahead.len() < count
             && self.left > 0
             && let Some(tenant) = self.tenant_in_spans()?
@@ -80,14 +80,14 @@ impl<'l> TenantList<'l> {
             if lines > 0 && !is_done && !self.erased.hides(&tenant) {
                 let is_alone = matches!(self.asked.tenants[..], [TenantSpan::One(_)]);
                 let is_small = lines <= SMALL_LINES_MAX && !is_alone;
-                self.ahead.push_back(Listed { tenant, is_small });
+                self.ahead.push_back(PageTenant { tenant, is_small });
                 self.left -= 1;
             }
         }
         Ok(&self.ahead)
     }
 
-    pub(super) fn next(&mut self) -> Result<Option<Listed>, Stop> {
+    pub(super) fn next(&mut self) -> Result<Option<PageTenant>, ReadStop> {
         self.peek(1)?;
         Ok(self.ahead.pop_front())
     }

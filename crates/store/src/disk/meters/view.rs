@@ -5,16 +5,16 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use super::groups::{Addend, Groups};
-use super::work::{Stop, Work};
-use crate::disk::totals::table::{Table, Totals, key_of, split_key};
+use super::groups::{Addend, GroupTable};
+use super::work::{ReadStop, Work};
+use crate::disk::totals::table::{CountAndSum, Table, key_of, split_key};
 use crate::disk::totals::{Filter, Subject};
 use headcount_model::{
-    Aggregate, Cell, DISTINCT_PAIRS_MAX, Decimal, Fit, GroupKey, ItemHash, LimitMeasure, Member,
-    MeterPageQuery, Scope, TenantCells, ValueSet,
+    Aggregate, BucketAggregate, DISTINCT_PAIRS_MAX, Decimal, DistinctMember, Fit, GroupKey,
+    ItemHash, LimitMeasure, MeterPageQuery, Scope, TenantCells, ValueSet,
 };
 
-fn cell_of(query: &MeterPageQuery, totals: Totals) -> Cell {
+fn cell_of(query: &MeterPageQuery, totals: CountAndSum) -> BucketAggregate {
     (totals.count != 0).then(|| match query.aggregate {
         Aggregate::Count => (0, totals.count.into()),
         _ => (0, totals.sum()),
@@ -34,19 +34,19 @@ impl<'v> View<'v> {
         Self { of, table, delta }
     }
 
-    pub(super) fn all(self) -> Totals {
+    pub(super) fn all(self) -> CountAndSum {
         self.table.all.plus(self.delta.all)
     }
 
     #[inline]
-    fn live_row(self, row: u32) -> Option<(&'v str, Totals)> {
+    fn live_row(self, row: u32) -> Option<(&'v str, CountAndSum)> {
         let (key, totals) = self.table.row(row);
         let totals = (self.delta.find(key)).map_or(totals, |at| totals.plus(self.delta.row(at).1));
         (totals.count > 0).then_some((key, totals))
     }
 
     /// The live rows, without the table's first `skipped` rows.
-    fn rows(self, skipped: usize) -> impl Iterator<Item = (&'v str, Totals)> {
+    fn rows(self, skipped: usize) -> impl Iterator<Item = (&'v str, CountAndSum)> {
         let own = (skipped as u32..self.table.len()).filter_map(move |row| self.live_row(row));
         own.chain((self.delta.rows()).filter(|(key, _)| self.table.find(key).is_none()))
     }
@@ -61,8 +61,8 @@ impl<'v> View<'v> {
         self,
         by: &Filter,
         work: &Work,
-        mut to: impl FnMut(&str, Totals),
-    ) -> Result<(), Stop> {
+        mut to: impl FnMut(&str, CountAndSum),
+    ) -> Result<(), ReadStop> {
         let keys = (by.values()).fold(1, |keys, all| all.len().saturating_mul(keys));
         let rows = (self.table.len() + self.delta.len()) as usize;
         work.count(keys.min(rows))?;
@@ -84,9 +84,9 @@ impl<'v> View<'v> {
         Ok(())
     }
 
-    pub(super) fn total(self, scope: &Scope, work: &Work<'_>) -> Result<Decimal, Stop> {
+    pub(super) fn total(self, scope: &Scope, work: &Work<'_>) -> Result<Decimal, ReadStop> {
         let (LimitMeasure::Distinct(_), Some(column)) = (&scope.measure, self.of.counted) else {
-            let mut all = Totals::default();
+            let mut all = CountAndSum::default();
             let is_sum = scope.measure == LimitMeasure::Sum;
             self.select(&scope.filter, work, |_, totals| all = all.plus(totals))?;
             return Ok(if is_sum { all.sum() } else { all.count.into() });
@@ -96,7 +96,7 @@ impl<'v> View<'v> {
     }
 
     /// The number of values in the counted `column`.
-    fn distinct(self, filter: &Filter, column: usize, work: &Work<'_>) -> Result<i64, Stop> {
+    fn distinct(self, filter: &Filter, column: usize, work: &Work<'_>) -> Result<i64, ReadStop> {
         work.count(self.delta.len() as usize)?;
         let counted = &self.of.names[column];
         let text = |name| filter.get(name).filter(|_| name != counted)?.first();
@@ -120,7 +120,7 @@ impl<'v> View<'v> {
         after: Option<&GroupKey>,
         (groups_max, members_max): (usize, usize),
         work: &Work<'_>,
-    ) -> Result<(TenantCells, Fit), Stop> {
+    ) -> Result<(TenantCells, Fit), ReadStop> {
         let mut cells = TenantCells::default();
         let mut fit = Fit::All;
         if let Some(column) = self.of.counted.filter(|_| query.distinct.is_some()) {
@@ -142,7 +142,7 @@ impl<'v> View<'v> {
             cells.groups = rows.into_iter().take(groups_max).map(group).collect();
             cells.buckets = vec![cell_of(query, self.all())];
         } else {
-            let mut groups = Groups::new(query, after, groups_max);
+            let mut groups = GroupTable::new(query, after, groups_max);
             self.select(&query.filter, work, |key, totals| {
                 let text = |name| key.split('\0').nth(self.of.names.binary_search(name).ok()?);
                 let bucket = 0;
@@ -169,7 +169,7 @@ impl<'v> View<'v> {
         query: &MeterPageQuery,
         after: Option<&GroupKey>,
         rows_max: usize,
-    ) -> Vec<(&'v str, Cell)> {
+    ) -> Vec<(&'v str, BucketAggregate)> {
         let valued = |(key, totals)| (key, cell_of(query, totals));
         if let Some(top) = query.top.filter(|top| *top < rows_max && after.is_none()) {
             let mut ranks = (self.rows(0).map(valued)).map(|(key, cell)| (Reverse(cell), key));
@@ -191,7 +191,7 @@ impl<'v> View<'v> {
     }
 
     /// The distinct values, mostly ascending.
-    fn members(self, filter: &Filter, column: usize) -> impl Iterator<Item = Member> {
+    fn members(self, filter: &Filter, column: usize) -> impl Iterator<Item = DistinctMember> {
         let value = move |(key, _): (&'v str, _)| match self.of.names.len() {
             1 => Some(key).filter(|key| !key.is_empty()),
             _ => (key.split('\0').nth(column))
@@ -202,6 +202,6 @@ impl<'v> View<'v> {
         let known = order
             .iter()
             .filter(move |(_, row)| self.live_row(*row).and_then(value).is_some());
-        (known.map(|(hash, _)| *hash).chain(newest)).map(|hash| Member::new(hash, 0, None))
+        (known.map(|(hash, _)| *hash).chain(newest)).map(|hash| DistinctMember::new(hash, 0, None))
     }
 }

@@ -14,14 +14,14 @@ pub(crate) type GivesUp<'g> = &'g (dyn Fn(u64) -> bool + Sync);
 const ROWS_BETWEEN_CHECKS: u64 = 1 << 10;
 
 /// Why a read ended without an answer.
-pub(super) enum Stop {
+pub(super) enum ReadStop {
     GaveUp,
     /// A scan has reached a memory limit. The caller that set the limit handles this.
     Overflow,
     Failed(StoreError),
 }
 
-impl From<StoreError> for Stop {
+impl From<StoreError> for ReadStop {
     fn from(error: StoreError) -> Self {
         Self::Failed(error)
     }
@@ -46,8 +46,8 @@ impl<'w> Work<'w> {
 
     /// Gives up unless the read may be as long as it likes. Only such reads have the memory of a
     /// long scan, since few of them run at a time.
-    pub(super) fn require_long_scan(&self) -> Result<(), Stop> {
-        (!(self.gives_up)(u64::MAX)).ok_or(Stop::GaveUp)
+    pub(super) fn require_long_scan(&self) -> Result<(), ReadStop> {
+        (!(self.gives_up)(u64::MAX)).ok_or(ReadStop::GaveUp)
     }
 
     /// The rows that were read so far.
@@ -56,11 +56,11 @@ impl<'w> Work<'w> {
     }
 
     #[inline]
-    pub(super) fn count(&self, rows: usize) -> Result<(), Stop> {
+    pub(super) fn count(&self, rows: usize) -> Result<(), ReadStop> {
         let before = self.rows.fetch_add(rows as u64, Ordering::Relaxed);
         let after = before + rows as u64;
         if after / ROWS_BETWEEN_CHECKS > before / ROWS_BETWEEN_CHECKS && (self.gives_up)(after) {
-            return Err(Stop::GaveUp);
+            return Err(ReadStop::GaveUp);
         }
         Ok(())
     }

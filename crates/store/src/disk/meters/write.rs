@@ -13,13 +13,13 @@ use super::record_merge::RecordMerge;
 use super::records::{union, wide_union};
 use crate::StoreError;
 use crate::disk::chunk::rows::NARROW_ROWS_MAX;
-use crate::disk::chunk::{ChunkRow, Kind, SortKey};
+use crate::disk::chunk::{ChunkKind, ChunkRow, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::{Section, shape_count, tenant_of};
 use crate::disk::run::writer::RunWriter;
-use crate::disk::sorter::{Scratch, Sorter};
+use crate::disk::sorter::{HashSorter, Scratch};
 use crate::util::bytes::put_signed;
 use headcount_model::{ErasedTenants, Horizon, Order};
 
@@ -118,7 +118,7 @@ impl Inputs<'_> {
         let scratch = Scratch::new(output.files(), self.spared_bytes);
         // A first version whose line is dropped needs a stub.
         let mut merge = RecordMerge::new(&runs, self.memory, &scratch, start_ms);
-        let mut writer = ChunkWriter::new(output, Kind::Record, None);
+        let mut writer = ChunkWriter::new(output, ChunkKind::Record, None);
         let mut buffer = Vec::new();
         let mut last = None;
         while let Some(tenant) = merge.tenant_after(last.as_ref())? {
@@ -158,15 +158,15 @@ impl Inputs<'_> {
         count_row: &mut impl FnMut() -> Result<bool, StoreError>,
     ) -> Result<bool, StoreError> {
         let runs = self.runs_with_chunks();
-        let mut merge = ChunkMerge::new(Kind::Line, &runs, self.memory, BLOCKS_AHEAD);
+        let mut merge = ChunkMerge::new(ChunkKind::Line, &runs, self.memory, BLOCKS_AHEAD);
         // A memtable is charged for its pointers, so a flush needs no temporary file.
         let sorted_max = if runs.is_empty() {
             usize::MAX
         } else {
             SORTED_MAX
         };
-        let sorter = Sorter::new(Scratch::new(output.files(), self.spared_bytes), sorted_max);
-        let mut writer = ChunkWriter::new(output, Kind::Line, Some(PointerWriter(sorter)));
+        let sorter = HashSorter::new(Scratch::new(output.files(), self.spared_bytes), sorted_max);
+        let mut writer = ChunkWriter::new(output, ChunkKind::Line, Some(PointerWriter(sorter)));
         let mut last = None;
         let start = SortKey::first_at(self.purged_before.ms());
         while let Some(tenant) = merge.tenant_after(last.as_ref())? {

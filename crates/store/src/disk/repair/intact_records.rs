@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::StoreError;
 use crate::disk::chunk::codec::{Columns, Decoder};
 use crate::disk::chunk::sharers::Sharers;
-use crate::disk::chunk::{Chunk, Kind, SortKey};
+use crate::disk::chunk::{Chunk, ChunkKind, SortKey};
 use crate::disk::files::manifest::RunEntry;
 use crate::disk::meters::merge::{BLOCKS_AHEAD, ChunkMerge};
 use crate::disk::meters::spill::{Spill, SpillConfig};
@@ -35,8 +35,8 @@ pub(super) fn has_all(files: &Arc<dyn Files>, entry: &RunEntry) -> bool {
     };
     let run = Run::open(Arc::clone(files), entry.number, entry.keys).map(Arc::new);
     run.is_ok_and(|run| {
-        read(&run, Kind::Record).is_ok()
-            && (!run.has_first_versions || read(&run, Kind::Line).is_ok())
+        read(&run, ChunkKind::Record).is_ok()
+            && (!run.has_first_versions || read(&run, ChunkKind::Line).is_ok())
     })
 }
 
@@ -49,9 +49,9 @@ struct Pieces {
 
 impl Pieces {
     /// Takes the next intact row. Returns the chunk that it completes.
-    fn push(&mut self, key: &[u8], value: &[u8]) -> Option<(Kind, Sharers, Chunk)> {
+    fn push(&mut self, key: &[u8], value: &[u8]) -> Option<(ChunkKind, Sharers, Chunk)> {
         let is_legacy = Section::LegacyRecords.has(key);
-        let mut kinds = [Kind::Record, Kind::Line].into_iter();
+        let mut kinds = [ChunkKind::Record, ChunkKind::Line].into_iter();
         let kind = kinds.find(|kind| is_legacy || kind.section().has(key))?;
         let tenant = TenantName::new(str::from_utf8(tenant_of(key)).ok()?).ok()?;
         let prefix = if is_legacy {
@@ -117,7 +117,7 @@ pub(super) fn copy(
             };
             for (tenant, rows) in sharers {
                 let rows = rows.map(|at| chunk.row(at));
-                for row in rows.filter(|row| kind == Kind::Record || row.is_first) {
+                for row in rows.filter(|row| kind == ChunkKind::Record || row.is_first) {
                     records.memory.keep_row(&tenant, &row);
                 }
             }

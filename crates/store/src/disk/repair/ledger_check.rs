@@ -9,13 +9,13 @@ use std::sync::Arc;
 use super::meters_check::are_meters_right;
 use crate::StoreError;
 use crate::disk::DiskReader;
-use crate::disk::ledger::derive::{ALL_HASHES, Facts};
+use crate::disk::ledger::derive::{ALL_HASHES, LedgerKeys};
 use crate::disk::memtable::ledger::Ledger;
 use crate::disk::memtable::view::MemtableView;
-use crate::disk::run::row::Row;
+use crate::disk::run::row::RunRow;
 use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::is_of_readings;
-use crate::disk::sorter::{Scratch, Sorter};
+use crate::disk::sorter::{HashSorter, Scratch};
 use crate::state::earliest::Earliest;
 use crate::util::hash::{fold, name_hash, random};
 
@@ -27,16 +27,16 @@ struct Digest {
 }
 
 impl Digest {
-    fn add(&mut self, tenant: &str, row: Row) {
+    fn add(&mut self, tenant: &str, row: RunRow) {
         let of_tenant = name_hash(tenant, self.seeds);
         let of_row = match row {
-            Row::Id(hash, earliest) => {
+            RunRow::Id(hash, earliest) => {
                 let [a, b, c, d, tail @ ..] = hash.0;
                 let head =
                     u64::from(u32::from_le_bytes([a, b, c, d])) << 32 | u64::from(earliest.0);
                 fold(head ^ of_tenant, u64::from_le_bytes(tail) ^ self.seeds.0)
             }
-            Row::Total(quarter, ids) => {
+            RunRow::Total(quarter, ids) => {
                 let of_one = fold(u64::from(quarter.number()) ^ of_tenant, self.seeds.1 | 1);
                 (of_one | 1).wrapping_mul(ids.cast_unsigned())
             }
@@ -48,9 +48,9 @@ impl Digest {
     /// each half of `slice` separately.
     fn add_facts(
         &mut self,
-        facts: &Facts<'_>,
+        facts: &LedgerKeys<'_>,
         slice: &Range<u128>,
-        sorter: &dyn Fn() -> Sorter,
+        sorter: &dyn Fn() -> HashSorter,
     ) -> Result<(), StoreError> {
         let mut digest = *self;
         let mut sorting = sorter();
@@ -58,8 +58,9 @@ impl Digest {
             for id in ids {
                 let tenant = tenant.as_str();
                 let fact = Earliest(id.tag());
-                digest.add(tenant, Row::Id(id.hash(), fact));
-                Earliest::NONE.yields_to(fact, |at, ids| digest.add(tenant, Row::Total(at, ids)));
+                digest.add(tenant, RunRow::Id(id.hash(), fact));
+                Earliest::NONE
+                    .yields_to(fact, |at, ids| digest.add(tenant, RunRow::Total(at, ids)));
             }
             Ok(())
         });
@@ -107,22 +108,22 @@ pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
     };
     let seeds = (random(), random());
     let [mut derived, mut stored] = [Digest { seeds, sum: 0 }; 2];
-    let facts = Facts {
+    let facts = LedgerKeys {
         sources: &|| version.sources(&views),
         erased: &erased,
         progress: &|_| {},
     };
-    let sorter = || Sorter::new(Scratch::of_system(), shared.options.memtable_keys_max());
+    let sorter = || HashSorter::new(Scratch::of_system(), shared.options.memtable_keys_max());
     derived.add_facts(&facts, &ALL_HASHES, &sorter)?;
     let mut merged = RowMerge::from(&[], &version.runs, &[])?;
     while let Some((key, value)) = merged.row().filter(|(key, _)| !is_of_readings(key)) {
-        let (tenant, row) = Row::decode(key, value).ok_or_else(|| merged.bad_row())?;
+        let (tenant, row) = RunRow::decode(key, value).ok_or_else(|| merged.bad_row())?;
         let tenant = &*String::from_utf8_lossy(tenant);
         let later = match row {
-            Row::Id(hash, _) => recent
+            RunRow::Id(hash, _) => recent
                 .take(tenant, &hash)
-                .map(|earliest| Row::Id(hash, earliest)),
-            Row::Total(..) => None,
+                .map(|earliest| RunRow::Id(hash, earliest)),
+            RunRow::Total(..) => None,
         };
         if !erased.contains(tenant) {
             stored.add(tenant, later.map_or(row, |later| row.combined(later)));

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::summaries_check::are_summaries_right;
 use crate::StoreError;
-use crate::disk::chunk::{Kind, SortKey};
+use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::meters::merge::{BLOCKS_AHEAD, ChunkMerge};
 use crate::disk::meters::records::Records;
@@ -88,7 +88,7 @@ fn take_off_lines(
     horizon: Horizon,
     balance: &mut Balance,
 ) -> Result<(), StoreError> {
-    let mut merge = ChunkMerge::new(Kind::Line, runs, memory, BLOCKS_AHEAD);
+    let mut merge = ChunkMerge::new(ChunkKind::Line, runs, memory, BLOCKS_AHEAD);
     let mut last = None;
     while let Some(tenant) = merge.tenant_after(last.as_ref())? {
         merge.seek(&tenant, SortKey::MIN, Order::Asc)?;

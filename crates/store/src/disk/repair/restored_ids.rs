@@ -13,7 +13,7 @@ use crate::disk::memtable::sorting::sort_keys;
 use crate::disk::meters::records::Records;
 use crate::disk::run::Run;
 use crate::disk::run::filters::Filters;
-use crate::disk::run::merge_iter::{MergeIter, Source};
+use crate::disk::run::merge_iter::{KeySource, MergeIter};
 use crate::disk::run::writer::RunWriter;
 use crate::fs::vfs::Files;
 use crate::{CommittedState, StoreError};
@@ -38,7 +38,7 @@ impl Unfinished<'_> {
         let ids = self.committed.totals.ids;
         let mut erased = ErasedTenants::clone(self.committed.erased());
         erased.extend(self.journaled.keys().filter_map(GroupName::erased));
-        let mut in_runs = MergeIter::new(self.runs.iter().cloned().map(Source::run).collect())?;
+        let mut in_runs = MergeIter::new(self.runs.iter().cloned().map(KeySource::run).collect())?;
         let readings =
             Records::new(self.runs.clone(), Vec::new()).into_groups(self.committed.horizon());
         let journaled = self.journaled;
@@ -84,13 +84,13 @@ impl Unfinished<'_> {
             self.committed.add_ingested(group, hashes.len() as u64);
         }
         let mut keys = ids.hashes.len() as u64;
-        let mut sources = vec![Source::memory(ids)];
+        let mut sources = vec![KeySource::memory(ids)];
         while self.runs.len() > copied
             && let Some(run) = self.runs.pop_if(|run| run.keys <= 2 * keys)
         {
             keys += run.keys;
             run.retire();
-            sources.push(Source::run(run));
+            sources.push(KeySource::run(run));
         }
         let files = Arc::clone(self.files);
         let filter = self.filters.make(keys);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use crate::StoreError;
 use crate::disk::chunk::codec::Columns;
 use crate::disk::chunk::summary::{Field, Grouping, SummaryRange};
-use crate::disk::chunk::{Chunk, ChunkRow, Kind, SortKey, amounts, meters_of, names_of};
+use crate::disk::chunk::{Chunk, ChunkKind, ChunkRow, SortKey, amounts, meters_of, names_of};
 use crate::disk::meters::merge::BLOCKS_AHEAD;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
@@ -46,7 +46,7 @@ struct Comparison {
 impl Comparison {
     /// Reads the summary that covers `time_ms`; `None` if there is none, or its rows disagree.
     fn at(summaries: &Chunk, time_ms: u64) -> Option<Self> {
-        let first = summaries.partition_point(Kind::Summary, |key| key.time_ms < time_ms);
+        let first = summaries.partition_point(ChunkKind::Summary, |key| key.time_ms < time_ms);
         let mut rows = (first..summaries.len())
             .map(|at| summaries.row(at))
             .peekable();
@@ -67,7 +67,7 @@ impl Comparison {
                 .extend(dropped.map(|(name, _)| name.to_owned()));
             let mut meters = Vec::new();
             for (at, meter) in meters_of(row.shape).enumerate() {
-                let first = at * Kind::Summary.amounts_per_meter();
+                let first = at * ChunkKind::Summary.amounts_per_meter();
                 let field = |field: Field| amounts::nth(row.amounts, first + field as usize);
                 let max = range.is_positive.then(|| field(Field::Max));
                 meters.push((row.count, field(Field::Value), max));
@@ -121,7 +121,7 @@ impl Comparison {
 
 /// Whether each line of a run is within the time range in its index, and counted in its summary.
 pub(super) fn are_summaries_right(run: &Run) -> Result<bool, StoreError> {
-    let [mut lines, mut summaries] = [Kind::Line, Kind::Summary]
+    let [mut lines, mut summaries] = [ChunkKind::Line, ChunkKind::Summary]
         .map(|kind| ChunkReader::new(run, kind, &Columns::Ids, BLOCKS_AHEAD));
     let mut last = None;
     while let Some(tenant) = lines.tenant_after(last.as_ref())? {

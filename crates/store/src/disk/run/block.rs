@@ -13,7 +13,7 @@
 
 use std::cmp::Ordering;
 
-use crate::util::bytes::{Cursor, put_varint};
+use crate::util::bytes::{ByteCursor, put_varint};
 use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash};
 
 /// Size of a block in bytes: one page of the page cache.
@@ -138,12 +138,12 @@ struct Group<'b> {
 /// Iterates over the groups of a block.
 struct Groups<'b> {
     left: u16,
-    cursor: Cursor<'b>,
+    cursor: ByteCursor<'b>,
 }
 
 impl<'b> Groups<'b> {
     fn new(bytes: &'b [u8]) -> Option<Self> {
-        let mut cursor = Cursor::new(bytes);
+        let mut cursor = ByteCursor::new(bytes);
         cursor.u32()?;
         let left = cursor.u16()?;
         cursor.u16()?;

@@ -12,15 +12,15 @@ use super::chunk_rows::{BEYOND, Bounds, StoredChunk, put_sort_key};
 use super::row_reader::RowReader;
 use super::section::{Section, past, tenant_of};
 use crate::StoreError;
-use crate::disk::chunk::codec::{Columns, Decoder, Part};
+use crate::disk::chunk::codec::{Columns, DecodedChunk, Decoder};
 use crate::disk::chunk::sharers::Sharers;
-use crate::disk::chunk::{Kind, SortKey};
+use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::run::legacy_records;
 use crate::util::search::partition_point_near;
 use headcount_model::{ErasedTenants, TenantName};
 
 /// A chunk, with the positions of a tenant's rows if it has other tenants' too.
-pub(crate) type Found<T> = (Arc<T>, Option<Range<usize>>);
+pub(crate) type FoundChunk<T> = (Arc<T>, Option<Range<usize>>);
 
 /// A shared chunk, with the positions of a tenant's rows.
 type SharedRows<T> = (Arc<T>, Range<usize>);
@@ -52,7 +52,7 @@ impl<T> SharedChunk<T> {
 /// See the module documentation.
 pub(crate) struct ChunkReader<'r, D: Decoder = Columns> {
     pub(crate) run: &'r Run,
-    kind: Kind,
+    kind: ChunkKind,
     decoder: &'r D,
     rows: RowReader<'r>,
     /// No row before this key can be read without a rewind.
@@ -67,7 +67,7 @@ pub(crate) struct ChunkReader<'r, D: Decoder = Columns> {
 
 impl<'r, D: Decoder> ChunkReader<'r, D> {
     /// Makes a reader that reads `blocks_ahead` blocks at a time.
-    pub(crate) fn new(run: &'r Run, kind: Kind, decoder: &'r D, blocks_ahead: u64) -> Self {
+    pub(crate) fn new(run: &'r Run, kind: ChunkKind, decoder: &'r D, blocks_ahead: u64) -> Self {
         Self {
             run,
             kind,
@@ -84,7 +84,7 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
 
     /// Whether it reads the records of release 0.4.
     fn is_legacy(&self) -> bool {
-        self.kind == Kind::Record && !self.run.has_chunks
+        self.kind == ChunkKind::Record && !self.run.has_chunks
     }
 
     fn section(&self) -> Section {
@@ -136,7 +136,7 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
         key: SortKey,
     ) -> Result<Option<Arc<D::Output>>, StoreError>
     where
-        D::Output: Part,
+        D::Output: DecodedChunk,
     {
         Ok(self
             .seek_rows(tenant, key)?
@@ -151,7 +151,7 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
         &mut self,
         tenant: &TenantName,
         key: SortKey,
-    ) -> Result<Option<Found<D::Output>>, StoreError> {
+    ) -> Result<Option<FoundChunk<D::Output>>, StoreError> {
         if !self.is_among_sharers(tenant) {
             if let Some(own) = self.seek_own(tenant, key)? {
                 return Ok(Some((own, None)));
@@ -341,7 +341,7 @@ impl Run {
 
     /// Whether a shared chunk has rows of a tenant in `erased`. No key need have its name.
     pub(crate) fn shares_with_any(&self, erased: &ErasedTenants) -> Result<bool, StoreError> {
-        for kind in [Kind::Record, Kind::Line] {
+        for kind in [ChunkKind::Record, ChunkKind::Line] {
             let mut reader = ChunkReader::new(self, kind, &Columns::Versions, 1);
             for tenant in erased.iter().take_while(|_| self.has_first_versions) {
                 if reader.seek_shared(tenant)?.is_some() {

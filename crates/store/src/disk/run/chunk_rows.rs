@@ -19,8 +19,8 @@ use super::section::{SEPARATOR, Section, split, tenant_of};
 use crate::disk::chunk::codec::{Decoder, Encoder};
 use crate::disk::chunk::dimensions::SplitChunk;
 use crate::disk::chunk::sharers::{self, Sharers};
-use crate::disk::chunk::{Kind, SortKey};
-use crate::util::bytes::{Cursor, put_varint};
+use crate::disk::chunk::{ChunkKind, SortKey};
+use crate::util::bytes::{ByteCursor, put_varint};
 use headcount_model::{ITEM_HASH_BYTES, ItemHash, TenantName};
 
 /// A sentinel greater than the first byte of any encoded time or piece number.
@@ -30,7 +30,7 @@ const SHARED: [u8; 3] = [SEPARATOR, b'z', BEYOND];
 const CONTENT_BYTES_USUAL: usize = 16 << 10;
 const SORT_KEY_BYTES: usize = size_of::<u64>() + ITEM_HASH_BYTES;
 
-impl Kind {
+impl ChunkKind {
     pub(crate) fn section(self) -> Section {
         match self {
             Self::Record => Section::Records,
@@ -64,7 +64,7 @@ pub(crate) fn put_sort_key(out: &mut Vec<u8>, key: SortKey) {
     out.extend_from_slice(&key.hash.0);
 }
 
-fn take_sort_key(cursor: &mut Cursor<'_>) -> Option<SortKey> {
+fn take_sort_key(cursor: &mut ByteCursor<'_>) -> Option<SortKey> {
     Some(SortKey {
         time_ms: u64::from_be_bytes(cursor.array()?),
         hash: ItemHash(cursor.array()?),
@@ -97,7 +97,7 @@ impl StoredChunk {
     /// One tenant's chunk, whose rows `encode` appends.
     pub(crate) fn new(
         tenant: &TenantName,
-        kind: Kind,
+        kind: ChunkKind,
         bounds: Bounds,
         encode: impl FnOnce(&mut Vec<u8>),
     ) -> Self {
@@ -116,7 +116,7 @@ impl StoredChunk {
     /// A shared chunk; `None` if it has no tenants.
     pub(crate) fn shared(
         sharers: &Sharers,
-        kind: Kind,
+        kind: ChunkKind,
         chunk: &SplitChunk<'_>,
         encoder: &mut Encoder,
     ) -> Option<Self> {
@@ -139,7 +139,7 @@ impl StoredChunk {
 
     /// The tenants and the encoded rows of a shared chunk; `None` if invalid.
     pub(crate) fn split_shared(&self) -> Option<(Sharers, &[u8])> {
-        let mut cursor = Cursor::new(&self.value);
+        let mut cursor = ByteCursor::new(&self.value);
         cursor.varint()?;
         let (sharers, encoded) = sharers::split(cursor.take(cursor.remaining())?)?;
         let last = sharers.last()?.0.as_str().as_bytes();
@@ -164,7 +164,7 @@ impl StoredChunk {
 
     /// Whether it has all its pieces.
     pub(crate) fn is_whole(&self) -> bool {
-        let mut cursor = Cursor::new(&self.value);
+        let mut cursor = ByteCursor::new(&self.value);
         cursor
             .varint()
             .is_some_and(|bytes| bytes <= cursor.remaining() as u64)
@@ -175,14 +175,14 @@ impl StoredChunk {
     pub(crate) fn decode<D: Decoder>(
         &self,
         prefix_bytes: usize,
-        kind: Kind,
+        kind: ChunkKind,
         decoder: &D,
     ) -> Option<(D::Output, Bounds)> {
         let last = match self.key.get(prefix_bytes..)? {
             [BEYOND] => None,
-            key => Some(take_sort_key(&mut Cursor::new(key))?),
+            key => Some(take_sort_key(&mut ByteCursor::new(key))?),
         };
-        let mut cursor = Cursor::new(&self.value);
+        let mut cursor = ByteCursor::new(&self.value);
         cursor.varint()?;
         let after = if cursor.bool()? {
             Some(take_sort_key(&mut cursor)?)

@@ -15,7 +15,7 @@
 //! shrinks without access to its keys.
 
 use crate::util::hash::{STORED_SEEDS, fold};
-use crate::util::huge_pages::Pages;
+use crate::util::huge_pages::HugePages;
 use headcount_model::ItemHash;
 
 /// Filter bits per key, if memory allows.
@@ -33,7 +33,7 @@ const ASKED_AT_ONCE: usize = 256;
 
 /// A filter in memory, in its stored form: each word is little-endian.
 pub(crate) struct Filter {
-    bytes: Pages,
+    bytes: HugePages,
 }
 
 /// The part of a key's hash that filters use. It is the same for the filters of all runs.
@@ -97,7 +97,7 @@ impl Filter {
     pub(crate) fn new(bytes: u64) -> Self {
         let blocks = (bytes as usize / BLOCK_BYTES).max(1);
         Self {
-            bytes: Pages::zeroed(blocks * BLOCK_BYTES),
+            bytes: HugePages::zeroed(blocks * BLOCK_BYTES),
         }
     }
 

@@ -13,49 +13,49 @@
 
 use crate::StoreError;
 use crate::fs::vfs::DiskFile;
-use crate::util::bytes::{Format, append_checksum};
+use crate::util::bytes::{FileSignature, append_checksum};
 use headcount_model::Quarter;
 
 /// Version 2: the bits of filters are fields of the fingerprint. Version 3: blocks have the names
 /// of tenants instead of their numbers.
-pub(crate) const FORMAT: Format = Format {
+pub(crate) const FORMAT: FileSignature = FileSignature {
     magic: b"HCRN",
     version: 3,
     what: "a run",
 };
 /// Version 4: the filter has only ids.
-const IDS_ONLY: Format = Format {
+const IDS_ONLY: FileSignature = FileSignature {
     version: 4,
     ..FORMAT
 };
 
 /// Version 5: the run has rows.
-const WITH_ROWS: Format = Format {
+const WITH_ROWS: FileSignature = FileSignature {
     version: 5,
     ..FORMAT
 };
 
 /// Version 6: the run has chunks of readings.
-const WITH_CHUNKS: Format = Format {
+const WITH_CHUNKS: FileSignature = FileSignature {
     version: 6,
     ..FORMAT
 };
 
 /// Version 7: its chunks have a column per dimension.
-const WITH_COLUMNS: Format = Format {
+const WITH_COLUMNS: FileSignature = FileSignature {
     version: 7,
     ..FORMAT
 };
 
 /// Version 8: first versions are only lines, and small tenants share chunks.
-const WITH_FIRST_VERSIONS: Format = Format {
+const WITH_FIRST_VERSIONS: FileSignature = FileSignature {
     version: 8,
     ..FORMAT
 };
 
 /// Which rows a run has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Rows {
+pub(crate) enum RunRowKinds {
     None,
     /// Ledger rows, shapes, or readings in the format of release 0.4.
     Plain,
@@ -67,8 +67,8 @@ pub(crate) enum Rows {
     Chunks,
 }
 
-impl Rows {
-    fn format(self) -> Format {
+impl RunRowKinds {
+    fn format(self) -> FileSignature {
         match self {
             Self::None => IDS_ONLY,
             Self::Plain => WITH_ROWS,
@@ -90,16 +90,16 @@ pub(crate) enum Filtered {
 
 /// See the module documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct RunHead {
     pub(crate) filtered: Filtered,
-    pub(crate) rows: Rows,
+    pub(crate) rows: RunRowKinds,
 }
 
-impl Head {
+impl RunHead {
     /// The header of a version 3 run.
     pub(crate) const PLAIN: Self = Self {
         filtered: Filtered::All,
-        rows: Rows::None,
+        rows: RunRowKinds::None,
     };
 
     /// Encodes the header of the run `number`.
@@ -120,20 +120,26 @@ impl Head {
     /// Reads the header of the run `number`.
     pub(crate) fn read(file: &DiskFile, number: u64) -> Result<Self, StoreError> {
         let rows = match file.check_numbered_head(&FORMAT, number) {
-            Err(StoreError::Version { found, .. }) if found == IDS_ONLY.version => Rows::None,
-            Err(StoreError::Version { found, .. }) if found == WITH_ROWS.version => Rows::Plain,
+            Err(StoreError::Version { found, .. }) if found == IDS_ONLY.version => {
+                RunRowKinds::None
+            }
+            Err(StoreError::Version { found, .. }) if found == WITH_ROWS.version => {
+                RunRowKinds::Plain
+            }
             Err(StoreError::Version { found, .. }) if found == WITH_CHUNKS.version => {
-                Rows::LegacyChunks
+                RunRowKinds::LegacyChunks
             }
             Err(StoreError::Version { found, .. }) if found == WITH_COLUMNS.version => {
-                Rows::Columns
+                RunRowKinds::Columns
             }
-            Err(StoreError::Version { found, .. }) if found > WITH_COLUMNS.version => Rows::Chunks,
+            Err(StoreError::Version { found, .. }) if found > WITH_COLUMNS.version => {
+                RunRowKinds::Chunks
+            }
             checked => return checked.map(|()| Self::PLAIN),
         };
         file.check_numbered_head(&rows.format(), number)?;
         let mut head = Self {
-            rows: Rows::Plain,
+            rows: RunRowKinds::Plain,
             ..Self::PLAIN
         }
         .encode(number);

@@ -15,15 +15,15 @@ use std::ops::Range;
 use super::block::number;
 use super::name_heads::NameHeads;
 use super::row_index;
-use super::search::{Search, narrow};
+use super::search::{KeySearch, narrow};
 use crate::KEY_BYTES;
 use crate::state::tenants::long_name_bytes;
-use crate::util::bytes::Cursor;
+use crate::util::bytes::ByteCursor;
 use headcount_model::{GroupName, ItemHash};
 
 /// Where a block begins.
 struct Begin {
-    /// Its tenant, as an index into [`Index::tenants`].
+    /// Its tenant, as an index into [`RunIndex::tenants`].
     tenant: u32,
     hash: ItemHash,
     /// The number of keys in the blocks before.
@@ -32,7 +32,7 @@ struct Begin {
 
 /// See the module documentation.
 #[derive(Default)]
-pub(crate) struct Index {
+pub(crate) struct RunIndex {
     /// The names at which blocks begin, ascending, each once.
     tenants: Vec<GroupName>,
     /// The heads (abbreviated keys) of all names but the first, which is too short to share their
@@ -70,7 +70,7 @@ pub(crate) fn between(
     }
 }
 
-impl Index {
+impl RunIndex {
     /// Adds a block that begins at this key.
     pub(crate) fn push(&mut self, group: &GroupName, hash: ItemHash) {
         if self.tenants.last() != Some(group) {
@@ -127,13 +127,13 @@ impl Index {
     /// The number of the last block that begins at this key or before: no other block can contain
     /// the key.
     pub(crate) fn block_of(&self, group: &GroupName, hash: &ItemHash) -> Option<u64> {
-        self.blocks_of(&mut [Search::new(group, *hash)]).next()?
+        self.blocks_of(&mut [KeySearch::new(group, *hash)]).next()?
     }
 
     /// Finds the [block](Self::block_of) of each of several keys.
     pub(crate) fn blocks_of(
         &self,
-        searches: &mut [Search<'_>],
+        searches: &mut [KeySearch<'_>],
     ) -> impl Iterator<Item = Option<u64>> {
         let others = self.tenants.get(1..).unwrap_or_default();
         self.heads.search(others, searches);
@@ -201,9 +201,9 @@ impl Index {
     /// Decodes the entries of all blocks. Also returns the remaining bytes: the row index, if any.
     /// `None` if the entries are invalid.
     pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, &[u8])> {
-        let mut cursor = Cursor::new(bytes);
+        let mut cursor = ByteCursor::new(bytes);
         let mut index = Self::default();
-        let rest = |cursor: &Cursor<'_>| &bytes[bytes.len() - cursor.remaining()..];
+        let rest = |cursor: &ByteCursor<'_>| &bytes[bytes.len() - cursor.remaining()..];
         while cursor.remaining() > 0 && !rest(&cursor).starts_with(&row_index::MARK) {
             let name = usize::from(cursor.u16()?);
             let name = str::from_utf8(cursor.take(name)?).ok()?;
@@ -258,19 +258,19 @@ mod tests {
             firsts in prop::collection::btree_map(key(), 1_usize..300, 0..40),
             wanted in key(),
         ) {
-            let mut index = Index::default();
+            let mut index = RunIndex::default();
             for ((group, hash), keys) in &firsts {
                 index.push(group, *hash);
                 index.add_keys(*keys);
             }
             let blocks = 0..index.blocks();
             let bytes: Vec<u8> = blocks.flat_map(|block| index.encode(block)).collect();
-            let (again, _) = Index::decode(&bytes).expect("intact");
+            let (again, _) = RunIndex::decode(&bytes).expect("intact");
             prop_assert_eq!(again.keys(), firsts.values().sum::<usize>() as u64);
             let blocks = firsts.range(..=wanted.clone()).count() as u64;
             prop_assert_eq!(again.block_of(&wanted.0, &wanted.1), blocks.checked_sub(1));
             let keys = firsts.keys().chain([&wanted]);
-            let mut searches = Vec::from_iter(keys.map(|key| Search::new(&key.0, key.1)));
+            let mut searches = Vec::from_iter(keys.map(|key| KeySearch::new(&key.0, key.1)));
             let expected = (0..again.blocks()).map(Some).chain([blocks.checked_sub(1)]);
             prop_assert!(again.blocks_of(&mut searches).eq(expected));
             let before: BTreeMap<_, _> = firsts.range(..wanted.clone()).collect();
@@ -280,7 +280,7 @@ mod tests {
 
         #[test]
         fn any_bytes_are_read_without_a_panic(bytes in prop::collection::vec(0_u8..100, 0..100)) {
-            let _ = Index::decode(&bytes);
+            let _ = RunIndex::decode(&bytes);
         }
     }
 }

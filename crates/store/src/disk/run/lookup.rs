@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::filter::Fingerprint;
 use super::head::Filtered;
-use super::search::Search;
+use super::search::KeySearch;
 use super::{Run, block};
 use crate::util::hash::{STORED_SEEDS, name_hash};
 use crate::{Key, StoreError};
@@ -111,7 +111,7 @@ impl Lookups {
         for passed in self.passed.chunks(SEARCHED_AT_ONCE) {
             let keys = passed.iter().map(|at| &keys[*at]);
             let mut searches: SmallVec<_, SEARCHED_AT_ONCE> = keys
-                .map(|key| Search::new(tenant_of(tenants, key).name, key.hash()))
+                .map(|key| KeySearch::new(tenant_of(tenants, key).name, key.hash()))
                 .collect();
             let blocks = run.index.blocks_of(&mut searches).zip(passed);
             self.candidates

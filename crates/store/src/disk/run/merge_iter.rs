@@ -26,7 +26,7 @@ const DISORDER: &str = "a key near this block is out of order, or in another run
 /// An ascending source of keys: a run, of which a few blocks are in memory at a time, or keys that
 /// are all in memory.
 #[derive(Default)]
-pub(crate) struct Source {
+pub(crate) struct KeySource {
     run: Option<Arc<Run>>,
     next_block: u64,
     bytes: Vec<u8>,
@@ -36,7 +36,7 @@ pub(crate) struct Source {
     group: usize,
 }
 
-impl Source {
+impl KeySource {
     /// Makes a source of all keys of a run.
     pub(crate) fn run(run: Arc<Run>) -> Self {
         Self {
@@ -110,7 +110,7 @@ pub(crate) fn hash_of(number: u128) -> ItemHash {
 
 /// The keys of all sources, ascending, each once.
 pub(crate) struct MergeIter {
-    sources: Vec<Source>,
+    sources: Vec<KeySource>,
     /// The next group of each source that is neither exhausted nor in `hashes`.
     groups: BinaryHeap<Reverse<(GroupName, usize)>>,
     /// The next hash of each source that has the present group.
@@ -123,16 +123,16 @@ pub(crate) struct MergeIter {
 
 impl MergeIter {
     /// Merges sources that share no keys: the parts of a store.
-    pub(crate) fn new(sources: Vec<Source>) -> Result<Self, StoreError> {
+    pub(crate) fn new(sources: Vec<KeySource>) -> Result<Self, StoreError> {
         Self::of(sources, false)
     }
 
     /// Merges sources that may share keys: the runs of an ingest.
-    pub(crate) fn union(sources: Vec<Source>) -> Result<Self, StoreError> {
+    pub(crate) fn union(sources: Vec<KeySource>) -> Result<Self, StoreError> {
         Self::of(sources, true)
     }
 
-    fn of(mut sources: Vec<Source>, may_share: bool) -> Result<Self, StoreError> {
+    fn of(mut sources: Vec<KeySource>, may_share: bool) -> Result<Self, StoreError> {
         let mut groups = BinaryHeap::with_capacity(sources.len());
         for (at, source) in sources.iter_mut().enumerate() {
             if let Some((group, _)) = source.peek()? {
@@ -241,7 +241,7 @@ mod tests {
         (group, ItemHash::of_id(&number.to_string()))
     }
 
-    fn source(keys: &[u32]) -> Source {
+    fn source(keys: &[u32]) -> KeySource {
         let (groups, hashes): (Vec<_>, Vec<_>) = keys.iter().map(|number| key(*number)).unzip();
         let mut names: Vec<GroupName> = groups.clone();
         names.sort();
@@ -250,7 +250,7 @@ mod tests {
             let at = names.binary_search(group).expect("there");
             Key::new(TenantNumber(at as u32), hash)
         });
-        Source::memory(sort_keys(&names, &keys.collect::<Vec<_>>()))
+        KeySource::memory(sort_keys(&names, &keys.collect::<Vec<_>>()))
     }
 
     fn drain(mut merged: MergeIter) -> Result<Keys, StoreError> {
@@ -273,7 +273,7 @@ mod tests {
         }
         let run = writer.finish().expect("written");
         assert_eq!(run.blocks(), BLOCKS_AHEAD + 1);
-        let merged = MergeIter::new(vec![Source::run(Arc::new(run))]);
+        let merged = MergeIter::new(vec![KeySource::run(Arc::new(run))]);
         let read = merged.and_then(drain).expect("read");
         assert!(read.iter().eq(&expected), "{} keys", read.len());
     }

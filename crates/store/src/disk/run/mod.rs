@@ -38,15 +38,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::fs::vfs::{DiskFile, Files};
-use crate::util::bytes::{Cursor, append_checksum, layout};
+use crate::util::bytes::{ByteCursor, append_checksum, layout};
 use crate::{KEY_BYTES, StoreError};
 use block::BLOCK_BYTES;
 use budget::FilterAllocation;
 use filter::Filter;
 use filters::RunFilter;
-use head::{Filtered, Head, Rows};
+use head::{Filtered, RunHead, RunRowKinds};
 use headcount_model::{GroupKind, Quarter};
-use index::Index;
+use index::RunIndex;
 use row_index::RowIndex;
 
 const FOOT_MAGIC: [u8; 4] = *b"HCRF";
@@ -73,7 +73,7 @@ pub(crate) struct Run {
     pub(crate) keys: u64,
     file: DiskFile,
     foot: Foot,
-    pub(crate) index: Index,
+    pub(crate) index: RunIndex,
     pub(crate) rows: RowIndex,
     pub(crate) filter: Arc<RunFilter>,
     pub(crate) filtered: Filtered,
@@ -108,7 +108,7 @@ impl Foot {
 
     /// Decodes the whole footer. Returns `None` if it is damaged.
     pub(crate) fn unseal(bytes: &[u8]) -> Option<Self> {
-        let mut cursor = Cursor::checked(bytes)?;
+        let mut cursor = ByteCursor::checked(bytes)?;
         cursor.array().filter(|magic| *magic == FOOT_MAGIC)?;
         Self::decode(&mut cursor).filter(|_| cursor.remaining() == 0)
     }
@@ -145,10 +145,10 @@ impl Run {
         files: Arc<dyn Files>,
         file: DiskFile,
         foot: Foot,
-        index: Index,
+        index: RunIndex,
         rows: RowIndex,
         filter: Arc<RunFilter>,
-        head: Head,
+        head: RunHead,
     ) -> Self {
         Self {
             number: foot.run,
@@ -159,8 +159,8 @@ impl Run {
             rows,
             filter,
             filtered: head.filtered,
-            has_chunks: head.rows >= Rows::LegacyChunks,
-            has_first_versions: head.rows >= Rows::Chunks,
+            has_chunks: head.rows >= RunRowKinds::LegacyChunks,
+            has_first_versions: head.rows >= RunRowKinds::Chunks,
             files,
             obsolete: AtomicBool::new(false),
         }
@@ -173,7 +173,7 @@ impl Run {
         if len < BLOCK_BYTES as u64 + FOOT_BYTES {
             return Err(file.damaged(len, "the file is shorter than any run"));
         }
-        let head = Head::read(&file, number)?;
+        let head = RunHead::read(&file, number)?;
         let foot_at = len - FOOT_BYTES;
         let mut bytes = [0; FOOT_BYTES as usize];
         file.read_at(&mut bytes, foot_at)?;
@@ -191,9 +191,9 @@ impl Run {
         if crc32fast::hash(&index) != foot.index_crc {
             return Err(file.damaged(index_at, "the index does not match its checksum"));
         }
-        let (index, rows) = Index::decode(&index)
+        let (index, rows) = RunIndex::decode(&index)
             .and_then(|(index, rest)| Some((index, RowIndex::decode(rest)?)))
-            .filter(|(_, rows)| (head.rows == Rows::None) == (rows.blocks() == 0))
+            .filter(|(_, rows)| (head.rows == RunRowKinds::None) == (rows.blocks() == 0))
             .filter(|(index, rows)| {
                 (index.blocks() + rows.blocks(), index.keys()) == (foot.blocks, foot.keys)
             })
@@ -404,7 +404,7 @@ impl Drop for Run {
     }
 }
 
-fn sightings_min(index: &Index) -> u64 {
+fn sightings_min(index: &RunIndex) -> u64 {
     let last_before = |kind| index.last_before(|name| GroupKind::try_of(name) < Some(kind));
     let start = match first_kind(index) {
         GroupKind::Horizon | GroupKind::Mark | GroupKind::Voids => {
@@ -417,7 +417,7 @@ fn sightings_min(index: &Index) -> u64 {
         .saturating_sub(start)
 }
 
-fn first_kind(index: &Index) -> GroupKind {
+fn first_kind(index: &RunIndex) -> GroupKind {
     index
         .begin(0)
         .map_or(GroupKind::Ids, |(name, _)| name.kind())

@@ -6,7 +6,7 @@
 //! require comparing the full names.
 
 use super::block::common;
-use super::search::{Search, narrow};
+use super::search::{KeySearch, narrow};
 use headcount_model::GroupName;
 
 /// The longest common prefix of all names.
@@ -51,7 +51,7 @@ impl NameHeads {
 
     /// Narrows each search to the first of `names` that is greater than its group. `names` must be
     /// the names that the heads were built from.
-    pub(crate) fn search(&self, names: &[GroupName], searches: &mut [Search<'_>]) {
+    pub(crate) fn search(&self, names: &[GroupName], searches: &mut [KeySearch<'_>]) {
         assert_eq!(names.len(), self.heads.len(), "each name must have a head");
         for search in &mut *searches {
             search.head = head(search.group.as_str(), self.prefix.len());
@@ -125,7 +125,7 @@ pub(crate) mod tests {
             let heads = NameHeads::of(&names);
             let wanted = names.iter().chain([&wanted]);
             let mut searches =
-                Vec::from_iter(wanted.map(|name| Search::new(name, ItemHash([0; _]))));
+                Vec::from_iter(wanted.map(|name| KeySearch::new(name, ItemHash([0; _]))));
             heads.search(&names, &mut searches);
             for search in searches {
                 let expected = names.partition_point(|name| name <= search.group);

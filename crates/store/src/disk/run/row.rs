@@ -13,7 +13,7 @@
 
 use super::section::{self, SEPARATOR, Section, split};
 use crate::state::earliest::Earliest;
-use crate::util::bytes::{Cursor, put_signed};
+use crate::util::bytes::{ByteCursor, put_signed};
 use headcount_model::{ItemHash, Quarter};
 
 const ID: u8 = b'e';
@@ -21,12 +21,12 @@ const TOTAL: u8 = b't';
 
 /// A row without its tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Row {
+pub(crate) enum RunRow {
     Id(ItemHash, Earliest),
     Total(Quarter, i64),
 }
 
-impl Row {
+impl RunRow {
     /// Overwrites `key` with the row's key.
     #[inline]
     pub(crate) fn put_key(self, tenant: &[u8], key: &mut Vec<u8>) {
@@ -70,7 +70,7 @@ impl Row {
                 Self::Id(ItemHash(hash.try_into().ok()?), earliest)
             }
             [SEPARATOR, TOTAL, time @ ..] => {
-                let mut cursor = Cursor::new(value);
+                let mut cursor = ByteCursor::new(value);
                 let ids = cursor
                     .signed()
                     .filter(|_| cursor.remaining() == 0)?
@@ -101,9 +101,9 @@ pub(crate) fn combine(key: &[u8], value: &mut Vec<u8>, other: &[u8]) -> Option<(
     if Section::Shapes.has(key) {
         return section::add_shapes(value, other);
     }
-    let both = Row::decode(key, value)?
+    let both = RunRow::decode(key, value)?
         .1
-        .combined(Row::decode(key, other)?.1);
+        .combined(RunRow::decode(key, other)?.1);
     value.clear();
     both.put_value(value);
     Some(())
@@ -141,7 +141,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    pub(crate) fn row() -> impl Strategy<Value = Row> {
+    pub(crate) fn row() -> impl Strategy<Value = RunRow> {
         let quarter = || {
             let number = prop_oneof![0..600_u32, 0..=Quarter::LAST.number()];
             number.prop_map(|number| Quarter::new(number).expect("valid"))
@@ -150,8 +150,8 @@ pub(crate) mod tests {
         let ids = prop_oneof![1..200_i64, any::<i64>().prop_map(|ids| ids | 1)];
         prop_oneof![
             (any::<[u8; 12]>(), earliest)
-                .prop_map(|(hash, earliest)| Row::Id(ItemHash(hash), earliest)),
-            (quarter(), ids).prop_map(|(at, ids)| Row::Total(at, ids)),
+                .prop_map(|(hash, earliest)| RunRow::Id(ItemHash(hash), earliest)),
+            (quarter(), ids).prop_map(|(at, ids)| RunRow::Total(at, ids)),
         ]
     }
 
@@ -162,8 +162,8 @@ pub(crate) mod tests {
             let mut value = Vec::new();
             row.put_key(tenant.as_bytes(), &mut key);
             row.put_value(&mut value);
-            prop_assert_eq!(Row::decode(&key, &value), Some((tenant.as_bytes(), row)));
-            prop_assert_eq!(Row::decode(&key[..key.len() - 1], &value), None);
+            prop_assert_eq!(RunRow::decode(&key, &value), Some((tenant.as_bytes(), row)));
+            prop_assert_eq!(RunRow::decode(&key[..key.len() - 1], &value), None);
         }
     }
 }

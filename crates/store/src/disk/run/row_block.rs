@@ -11,7 +11,7 @@
 //! (LEB128 each), and the suffix. So an id takes about 13 bytes.
 
 use super::block::{BLOCK_BYTES, checksum, common};
-use crate::util::bytes::{Cursor, put_varint};
+use crate::util::bytes::{ByteCursor, put_varint};
 
 const HEAD_BYTES: usize = 8;
 /// The offset of the number of rows.
@@ -136,7 +136,7 @@ impl RowCursor {
         let Some(left) = self.left.checked_sub(1) else {
             return Some(false);
         };
-        let mut cursor = Cursor::new(block.get(self.at..)?);
+        let mut cursor = ByteCursor::new(block.get(self.at..)?);
         match usize::from(cursor.u8()?) {
             0 => {
                 for part in [&mut self.key, &mut self.value] {

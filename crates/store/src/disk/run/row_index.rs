@@ -14,7 +14,7 @@ use std::ops::{Range, RangeInclusive};
 use super::block::common;
 use super::section::Section;
 use super::section::split;
-use crate::util::bytes::Cursor;
+use crate::util::bytes::ByteCursor;
 use headcount_model::Quarter;
 
 /// Marks the start of the row index. No entry of the key index begins with these bytes.
@@ -142,7 +142,7 @@ impl RowIndex {
         if bytes.is_empty() {
             return Some(index);
         }
-        let mut cursor = Cursor::new(bytes.strip_prefix(&MARK)?);
+        let mut cursor = ByteCursor::new(bytes.strip_prefix(&MARK)?);
         let first = Quarter::new(cursor.u32()?)?;
         let last = Quarter::new(cursor.u32()?)?;
         index.span = (first <= last).then_some((first, last));

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use super::Run;
 use super::block::BLOCK_BYTES;
-use super::row::Row;
+use super::row::RunRow;
 use super::row_block::RowCursor;
 use super::section::SEPARATOR;
 use super::section::{Section, is_of_readings, past};
@@ -72,9 +72,9 @@ impl<'r> RowReader<'r> {
 
     /// The current ledger row with its tenant; `None` after the last ledger row.
     #[inline]
-    pub(crate) fn row(&self) -> Result<Option<(&[u8], Row)>, StoreError> {
+    pub(crate) fn row(&self) -> Result<Option<(&[u8], RunRow)>, StoreError> {
         let bytes = self.bytes().filter(|(key, _)| !is_of_readings(key));
-        let decode = |(key, value)| Row::decode(key, value).ok_or_else(|| self.bad_row());
+        let decode = |(key, value)| RunRow::decode(key, value).ok_or_else(|| self.bad_row());
         bytes.map(decode).transpose()
     }
 
@@ -182,7 +182,7 @@ mod tests {
     use crate::disk::sim_disk::SimFiles;
     use crate::fs::vfs::Files;
 
-    fn key_of(tenant: &str, row: Row) -> Vec<u8> {
+    fn key_of(tenant: &str, row: RunRow) -> Vec<u8> {
         let mut key = Vec::new();
         row.put_key(tenant.as_bytes(), &mut key);
         key
@@ -197,7 +197,7 @@ mod tests {
             sought in prop::collection::btree_set("[a-c]{0,2}|b{200}b", 0..4),
         ) {
             let mut parts = vec![BTreeMap::new(); 3];
-            let mut all = BTreeMap::<_, Row>::new();
+            let mut all = BTreeMap::<_, RunRow>::new();
             for (part, tenant, row) in rows {
                 parts[part].insert(key_of(&tenant, row), row);
             }
@@ -227,7 +227,7 @@ mod tests {
             }
             let mut merged = RowMerge::from(&[], &runs, &[]).expect("read");
             for (key, row) in &all {
-                let found = merged.row().and_then(|(key, value)| Row::decode(key, value));
+                let found = merged.row().and_then(|(key, value)| RunRow::decode(key, value));
                 prop_assert_eq!(found, Some((split(key).0, *row)));
                 merged.advance().expect("read");
             }

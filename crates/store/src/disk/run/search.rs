@@ -14,7 +14,7 @@ use super::block::number;
 use headcount_model::{GroupName, ItemHash};
 
 /// The search for one key.
-pub(crate) struct Search<'t> {
+pub(crate) struct KeySearch<'t> {
     pub(crate) group: &'t GroupName,
     /// The [head](super::name_heads) of its name.
     pub(crate) head: u64,
@@ -24,7 +24,7 @@ pub(crate) struct Search<'t> {
     pub(crate) range: Range<usize>,
 }
 
-impl<'t> Search<'t> {
+impl<'t> KeySearch<'t> {
     pub(crate) fn new(group: &'t GroupName, hash: ItemHash) -> Self {
         Self {
             group,
@@ -39,9 +39,9 @@ impl<'t> Search<'t> {
 /// [`slice::partition_point`]. The ranges must be within `values`.
 #[inline]
 pub(crate) fn narrow<T>(
-    searches: &mut [Search<'_>],
+    searches: &mut [KeySearch<'_>],
     values: &[T],
-    is_before: impl Fn(&T, &Search<'_>) -> bool,
+    is_before: impl Fn(&T, &KeySearch<'_>) -> bool,
 ) {
     let longest = searches.iter().map(|search| search.range.len()).max();
     for _ in 0..longest.unwrap_or(0).bit_width() {

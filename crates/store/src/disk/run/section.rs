@@ -14,7 +14,7 @@
 //!
 //! Release 0.4 used 0xF8 for [records](super::legacy_records), and 0xF9 to 0xFC for totals.
 
-use crate::util::bytes::{Cursor, put_signed};
+use crate::util::bytes::{ByteCursor, put_signed};
 use headcount_model::names_in;
 
 /// Terminates the tenant name, which has no control characters.
@@ -93,7 +93,7 @@ pub(crate) fn shape_keys(tenant: &str, shape: &str) -> impl Iterator<Item = Vec<
 
 /// Decodes the value of a shape.
 pub(crate) fn shape_count(value: &[u8]) -> Option<i64> {
-    let mut cursor = Cursor::new(value);
+    let mut cursor = ByteCursor::new(value);
     let count = cursor.signed().filter(|_| cursor.remaining() == 0)?;
     count.try_into().ok()
 }

@@ -10,9 +10,9 @@ use super::block::{self, BLOCK_BYTES, BlockBuilder};
 use super::chunk_rows::StoredChunk;
 use super::filter::{Filter, Fingerprint};
 use super::filters::RunFilter;
-use super::head::{Filtered, Head, Rows};
-use super::index::{Index, between};
-use super::row::{self, Row};
+use super::head::{Filtered, RunHead, RunRowKinds};
+use super::index::{RunIndex, between};
+use super::row::{self, RunRow};
 use super::row_block::RowBlockBuilder;
 use super::row_index::RowIndex;
 use super::{Foot, Run, name};
@@ -40,7 +40,7 @@ pub(crate) struct RunWriter {
     buffer: Vec<u8>,
     written: u64,
     synced: u64,
-    index: Index,
+    index: RunIndex,
     /// The last tenant of the block before.
     last_group: Option<GroupName>,
     /// The hash of the last key, as a number.
@@ -74,7 +74,7 @@ impl RunWriter {
     ) -> Result<Self, StoreError> {
         let file = files.create_file(&name(number))?;
         let mut buffer = Vec::with_capacity(BUFFER_BYTES + BLOCK_BYTES);
-        buffer.extend(Head::PLAIN.encode(number));
+        buffer.extend(RunHead::PLAIN.encode(number));
         buffer.resize(BLOCK_BYTES, 0);
         Ok(Self {
             files,
@@ -84,7 +84,7 @@ impl RunWriter {
             buffer,
             written: 0,
             synced: 0,
-            index: Index::default(),
+            index: RunIndex::default(),
             last_group: None,
             last_hash: 0,
             filter,
@@ -162,7 +162,7 @@ impl RunWriter {
     }
 
     /// Appends the next ledger row.
-    pub(crate) fn push_row(&mut self, tenant: &[u8], row: Row) -> Result<(), StoreError> {
+    pub(crate) fn push_row(&mut self, tenant: &[u8], row: RunRow) -> Result<(), StoreError> {
         let (mut key, mut value) = std::mem::take(&mut self.row);
         row.put_key(tenant, &mut key);
         value.clear();
@@ -262,15 +262,15 @@ impl RunWriter {
             Some(self.written) == foot.file_bytes(),
             "its length differs from its footer",
         )?;
-        let head = Head {
+        let head = RunHead {
             filtered: self.filtered,
             rows: match self.rows.blocks() {
-                0 => Rows::None,
-                _ if self.has_chunks => Rows::Chunks,
-                _ => Rows::Plain,
+                0 => RunRowKinds::None,
+                _ if self.has_chunks => RunRowKinds::Chunks,
+                _ => RunRowKinds::Plain,
             },
         };
-        if head != Head::PLAIN {
+        if head != RunHead::PLAIN {
             self.file.write_at(&head.encode(self.number), 0)?;
         }
         self.file.sync()?;

@@ -44,14 +44,14 @@ fn may_have(run: &Run, block: u64, Slice(slice): &Slice) -> bool {
 }
 
 /// The group range and hash slice to read from a run.
-pub(super) struct Wanted<'w> {
+pub(super) struct WantedSightings<'w> {
     pub(super) names: &'w Range<GroupName>,
     pub(super) slice: &'w Slice,
 }
 
 /// A cursor over the sightings of a run. It keeps its buffers for the next use.
 #[derive(Default)]
-pub(super) struct Cursor {
+pub(super) struct SightingCursor {
     /// The blocks that are not read yet.
     blocks: Range<u64>,
     bytes: Vec<u8>,
@@ -60,9 +60,9 @@ pub(super) struct Cursor {
     pieces: Vec<(Quarter, Range<usize>)>,
 }
 
-impl Cursor {
+impl SightingCursor {
     /// Moves to the first wanted sighting of a run.
-    pub(super) fn rewind(&mut self, run: &Run, wanted: &Wanted<'_>) {
+    pub(super) fn rewind(&mut self, run: &Run, wanted: &WantedSightings<'_>) {
         self.blocks = blocks_between(run, wanted.names);
         self.pieces.clear();
     }
@@ -71,7 +71,7 @@ impl Cursor {
     pub(super) fn peek(
         &mut self,
         run: &Run,
-        wanted: &Wanted<'_>,
+        wanted: &WantedSightings<'_>,
     ) -> Result<Option<Quarter>, StoreError> {
         while self.pieces.is_empty() {
             let is_needed = |block: &u64| may_have(run, *block, wanted.slice);
@@ -96,7 +96,7 @@ impl Cursor {
         &mut self,
         run: &Run,
         blocks: Range<u64>,
-        Wanted { names, slice }: &Wanted<'_>,
+        WantedSightings { names, slice }: &WantedSightings<'_>,
     ) -> Result<(), StoreError> {
         run.read_blocks(blocks.start, blocks.end - blocks.start, &mut self.bytes)?;
         let names = names.start.as_str().as_bytes()..names.end.as_str().as_bytes();

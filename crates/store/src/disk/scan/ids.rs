@@ -10,7 +10,7 @@ use super::table::IdTable;
 use super::tally::{Before, NEVER, Tally};
 use crate::StoreError;
 use crate::disk::run::block::number;
-use crate::disk::sorter::{Record, Sorter};
+use crate::disk::sorter::{HashSorter, NumberedHash};
 use headcount_model::{ITEM_HASH_BYTES, ItemHash};
 
 /// Sorts before all buckets, which are numbered from 1.
@@ -21,7 +21,7 @@ type Hashes = [[u8; ITEM_HASH_BYTES]];
 /// The deduplicator. Its methods return `false` if the table is full or the sorter has no space.
 pub(super) enum Ids {
     Table(IdTable),
-    Sorted(Sorter),
+    Sorted(HashSorter),
 }
 
 impl Ids {
@@ -107,7 +107,7 @@ impl Ids {
 }
 
 /// For each record, whether it is the first record of an id seen before the period.
-fn find(older: &mut [Older<'_>], records: &[Record]) -> Result<Vec<bool>, StoreError> {
+fn find(older: &mut [Older<'_>], records: &[NumberedHash]) -> Result<Vec<bool>, StoreError> {
     let mut is_older = vec![false; records.len()];
     let end = records.last().map_or(0, |record| number(record.hash()) + 1);
     for of_run in older {

@@ -13,7 +13,7 @@ use headcount_model::{GroupKind, GroupName, ItemHash, UsageKind, split_sightings
 /// Where a group's sightings are counted: the tenant's index in the query, and the number of bucket
 /// boundaries that their time has [passed](headcount_model::Period::passed).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Cell {
+pub(super) struct SightingSlot {
     pub(super) tenant: u16,
     pub(super) passed: u16,
 }
@@ -23,7 +23,7 @@ pub(super) struct Cell {
 pub(super) const VOIDED: u16 = u16::MAX;
 
 /// The cell of groups that are not asked for.
-const NOWHERE: Cell = Cell {
+const NOWHERE: SightingSlot = SightingSlot {
     tenant: u16::MAX,
     passed: 0,
 };
@@ -32,7 +32,7 @@ const NOWHERE: Cell = Cell {
 pub(super) struct InMemory {
     pub(super) view: MemtableView,
     /// Empty if no group is asked for.
-    cells: Vec<Cell>,
+    cells: Vec<SightingSlot>,
 }
 
 impl InMemory {
@@ -54,7 +54,7 @@ impl InMemory {
         let cell = |name: &GroupName| {
             if name.kind() == GroupKind::Voids {
                 let tenant = place(name.tenant().as_str().as_bytes())?;
-                return Some(Cell {
+                return Some(SightingSlot {
                     tenant,
                     passed: VOIDED,
                 });
@@ -62,7 +62,7 @@ impl InMemory {
             let (tenant, quarter) = split_sightings(name.as_str().as_bytes())?;
             let is_older = asked.shape == UsageKind::Cohorts && quarter < read.start;
             (is_older || read.contains(&quarter)).then_some(())?;
-            Some(Cell {
+            Some(SightingSlot {
                 tenant: place(tenant)?,
                 passed: if is_older {
                     VOIDED
@@ -86,7 +86,7 @@ impl InMemory {
         &self,
         tenants: Range<usize>,
         Slice(slice): &Slice,
-        mut take: impl FnMut(Cell, ItemHash),
+        mut take: impl FnMut(SightingSlot, ItemHash),
     ) {
         if self.cells.is_empty() {
             return;

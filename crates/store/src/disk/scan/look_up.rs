@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::cursor::{Cursor, Wanted};
+use super::cursor::{SightingCursor, WantedSightings};
 use super::slice::Slice;
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::run::Run;
@@ -130,11 +130,11 @@ fn events_in(
     let Some(first) = dated.next() else {
         return Ok(());
     };
-    let wanted = Wanted {
+    let wanted = WantedSightings {
         names: &(tenant.sightings(Quarter::FIRST)..tenant.sightings(Quarter::LAST)),
         slice: &Slice(first..dated.next_back().unwrap_or(first) + 1),
     };
-    let mut cursor = Cursor::default();
+    let mut cursor = SightingCursor::default();
     cursor.rewind(run, &wanted);
     while !is_cancelled.load(Ordering::Relaxed)
         && let Some(quarter) = cursor.peek(run, &wanted)?

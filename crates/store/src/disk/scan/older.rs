@@ -12,7 +12,7 @@ use crate::StoreError;
 use crate::disk::run::Run;
 use crate::disk::run::block::number;
 use crate::disk::run::merge_iter::hash_of;
-use crate::disk::run::row::Row;
+use crate::disk::run::row::RunRow;
 use crate::disk::run::row_reader::RowReader;
 use crate::state::earliest::Earliest;
 use headcount_model::{ItemHash, Quarter, TenantName};
@@ -41,7 +41,7 @@ impl<'r> Older<'r> {
         let from = Earliest::at(from);
         let mut reader = RowReader::new(run, BLOCKS_AT_ONCE);
         let mut key = Vec::new();
-        Row::Id(hash_of(slice.0.start), from).put_key(tenant, &mut key);
+        RunRow::Id(hash_of(slice.0.start), from).put_key(tenant, &mut key);
         reader.seek(&key)?;
         Ok(Self {
             reader,
@@ -58,7 +58,7 @@ impl<'r> Older<'r> {
         end: u128,
         mut take: impl FnMut(ItemHash) -> bool,
     ) -> Result<bool, StoreError> {
-        while let Some((tenant, Row::Id(hash, earliest))) = self.reader.row()?
+        while let Some((tenant, RunRow::Id(hash, earliest))) = self.reader.row()?
             && tenant == self.tenant
             && number(hash) < end
         {

@@ -71,14 +71,14 @@ pub(crate) struct ScanSource<'s> {
 
 /// The sightings of some tenants in one slice.
 #[derive(Debug, Clone)]
-pub(super) struct Job {
+pub(super) struct ScanJob {
     pub(super) tenants: Range<usize>,
     pub(super) slice: Slice,
 }
 
 /// Size estimates for the scan of one tenant.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Extent {
+pub(super) struct ScanExtent {
     /// An upper bound on the tenant's sightings and voids; exact from `cached_min` up.
     sightings: u64,
     in_memory: u64,
@@ -97,7 +97,7 @@ pub(super) struct Extent {
     pub(super) is_sorted: bool,
 }
 
-impl Extent {
+impl ScanExtent {
     fn include(&mut self, hash: ItemHash) {
         let hash = number(hash);
         self.span = if self.span.is_empty() {
@@ -135,7 +135,7 @@ impl Extent {
 }
 
 /// See the module documentation.
-pub(crate) struct Plan {
+pub(crate) struct ScanPlan {
     pub(super) asked: UsageOf,
     pub(super) sizes: Sizes,
     pub(super) scratch: Scratch,
@@ -144,15 +144,15 @@ pub(crate) struct Plan {
     pub(super) runs_with_rows: Vec<Arc<Run>>,
     pub(super) memtables: Vec<InMemory>,
     /// By tenant; `None` where the usage is known.
-    pub(super) extents: Vec<Option<Extent>>,
+    pub(super) extents: Vec<Option<ScanExtent>>,
     /// By tenant: the cached usage, or else zeros.
     pub(super) known: Vec<Usage>,
-    pub(super) jobs: Vec<Job>,
+    pub(super) jobs: Vec<ScanJob>,
     /// How often the store had reopened names by this commit.
     reopenings: u64,
 }
 
-impl Plan {
+impl ScanPlan {
     /// Plans a scan of one commit. It reads two blocks of each run for a large tenant, and none for
     /// the others.
     pub(crate) fn new(
@@ -248,8 +248,8 @@ impl Plan {
         }
     }
 
-    fn extents_in_memory(&self) -> Vec<Extent> {
-        let mut extents = vec![Extent::default(); self.asked.tenants.len()];
+    fn extents_in_memory(&self) -> Vec<ScanExtent> {
+        let mut extents = vec![ScanExtent::default(); self.asked.tenants.len()];
         for memtable in &self.memtables {
             memtable.each(0..extents.len(), &Slice::ALL, |cell, hash| {
                 let extent = &mut extents[usize::from(cell.tenant)];
@@ -264,7 +264,7 @@ impl Plan {
     }
 
     /// Adds estimates for the groups in `names`, from the runs' block indexes.
-    fn add_runs(&self, names: &Range<GroupName>, extent: &mut Extent) {
+    fn add_runs(&self, names: &Range<GroupName>, extent: &mut ScanExtent) {
         extent.sightings = extent.in_memory;
         for run in &self.runs {
             let blocks = blocks_between(run, names);
@@ -301,7 +301,7 @@ impl Plan {
     }
 
     /// An upper bound on the number of the tenant's ids. Also widens `extent.span` to their hashes.
-    fn ids(&self, tenant: &TenantName, runs: &[Arc<Run>], extent: &mut Extent) -> u64 {
+    fn ids(&self, tenant: &TenantName, runs: &[Arc<Run>], extent: &mut ScanExtent) -> u64 {
         let mut ids = self
             .memtables
             .iter()
@@ -323,7 +323,7 @@ impl Plan {
 
     /// Adds the jobs of the next tenant. Small tenants share a job, and so one pass over the
     /// memtables. `shared` counts the last job's sightings: in memtables, and in total.
-    fn add_jobs(&mut self, mut extent: Extent, shared: &mut (u64, u64)) {
+    fn add_jobs(&mut self, mut extent: ScanExtent, shared: &mut (u64, u64)) {
         let at = self.extents.len();
         let slices = extent.slices(&self.sizes);
         *shared = (shared.0 + extent.in_memory, shared.1 + extent.sightings);
@@ -335,7 +335,7 @@ impl Plan {
             _ => {
                 *shared = (extent.in_memory, extent.sightings);
                 let slices = Slice::divide(&extent.span, slices);
-                self.jobs.extend(slices.map(|slice| Job {
+                self.jobs.extend(slices.map(|slice| ScanJob {
                     tenants: at..at + 1,
                     slice,
                 }));

@@ -7,22 +7,22 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
-use super::cursor::{Cursor, Wanted};
+use super::cursor::{SightingCursor, WantedSightings};
 use super::ids::Ids;
-use super::in_memory::{Cell, VOIDED};
+use super::in_memory::{SightingSlot, VOIDED};
 use super::older::Older;
-use super::plan::{Extent, Job, Plan};
+use super::plan::{ScanExtent, ScanJob, ScanPlan};
 use super::slice::Slice;
 use super::table::IdTable;
 use super::tally::Tally;
 use crate::StoreError;
 use crate::disk::run::counts::LoadedBlock;
 use crate::disk::run::merge_iter::hash_of;
-use crate::disk::sorter::Sorter;
+use crate::disk::sorter::HashSorter;
 use crate::util::threads::on_threads;
 use headcount_model::{ITEM_HASH_BYTES, ItemHash, Usage};
 
-impl Plan {
+impl ScanPlan {
     /// Runs the jobs on `threads` new threads or, with 0, on the calling thread. Returns `None` if
     /// `is_cancelled` was set before the end.
     pub(crate) fn run(
@@ -46,30 +46,34 @@ impl Plan {
 }
 
 struct Worker<'w> {
-    plan: &'w Plan,
+    plan: &'w ScanPlan,
     found: &'w Mutex<Vec<Usage>>,
     is_cancelled: &'w AtomicBool,
     ids: Ids,
-    cursors: Vec<Cursor>,
+    cursors: Vec<SightingCursor>,
     /// The sightings of the present job that are in the memtables, ascending by cell.
-    copies: Vec<(Cell, ItemHash)>,
+    copies: Vec<(SightingSlot, ItemHash)>,
 }
 
 impl<'w> Worker<'w> {
-    fn new(plan: &'w Plan, found: &'w Mutex<Vec<Usage>>, is_cancelled: &'w AtomicBool) -> Self {
+    fn new(plan: &'w ScanPlan, found: &'w Mutex<Vec<Usage>>, is_cancelled: &'w AtomicBool) -> Self {
         Self {
             plan,
             found,
             is_cancelled,
             ids: Ids::Table(IdTable::new()),
-            cursors: plan.runs.iter().map(|_| Cursor::default()).collect(),
+            cursors: plan
+                .runs
+                .iter()
+                .map(|_| SightingCursor::default())
+                .collect(),
             copies: Vec::new(),
         }
     }
 
-    fn run(&mut self, job: Job) -> Result<(), StoreError> {
+    fn run(&mut self, job: ScanJob) -> Result<(), StoreError> {
         let mut left = vec![(job, false)];
-        while let Some((Job { tenants, slice }, is_half)) = left.pop() {
+        while let Some((ScanJob { tenants, slice }, is_half)) = left.pop() {
             if self.is_cancelled.load(Ordering::Relaxed) {
                 break;
             }
@@ -79,12 +83,12 @@ impl<'w> Worker<'w> {
                 let Some(extent) = &self.plan.extents[at] else {
                     continue;
                 };
-                let Plan { scratch, sizes, .. } = self.plan;
+                let ScanPlan { scratch, sizes, .. } = self.plan;
                 match (is_half, extent.is_sorted) {
                     (true, _) => self.ids.reset_table(sizes.ids_max),
                     (false, false) => self.ids.reset_table(extent.ids),
                     (false, true) => {
-                        self.ids = Ids::Sorted(Sorter::new(scratch.clone(), sizes.sorted_max))
+                        self.ids = Ids::Sorted(HashSorter::new(scratch.clone(), sizes.sorted_max))
                     }
                 }
                 let mut older = self.older(at, extent, &slice)?;
@@ -100,7 +104,7 @@ impl<'w> Worker<'w> {
                 // copied.
                 for slice in halves.iter().flatten().cloned() {
                     let tenants = at..at + 1;
-                    left.push((Job { tenants, slice }, true));
+                    left.push((ScanJob { tenants, slice }, true));
                 }
             }
         }
@@ -133,10 +137,10 @@ impl<'w> Worker<'w> {
     fn older(
         &self,
         at: usize,
-        extent: &Extent,
+        extent: &ScanExtent,
         slice: &Slice,
     ) -> Result<Vec<Older<'w>>, StoreError> {
-        let Plan {
+        let ScanPlan {
             asked,
             runs_with_rows,
             ..
@@ -173,9 +177,9 @@ impl<'w> Worker<'w> {
         slice: &Slice,
         older: &mut [Older<'_>],
     ) -> Result<Option<Usage>, StoreError> {
-        let Plan { asked, runs, .. } = self.plan;
+        let ScanPlan { asked, runs, .. } = self.plan;
         let names = &self.plan.names(&asked.tenants[at]);
-        let wanted = Wanted { names, slice };
+        let wanted = WantedSightings { names, slice };
         for (cursor, run) in self.cursors.iter_mut().zip(runs) {
             cursor.rewind(run, &wanted);
         }
@@ -217,7 +221,7 @@ impl<'w> Worker<'w> {
     }
 }
 
-type Copies = [(Cell, ItemHash)];
+type Copies = [(SightingSlot, ItemHash)];
 
 /// The sightings and the voids of the tenant with this index.
 fn copies_of(copies: &Copies, at: usize) -> (&Copies, &Copies) {

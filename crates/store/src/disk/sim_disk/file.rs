@@ -22,7 +22,7 @@ impl RawFile for SimFile {
         let fits = disk.fits(self.content, offset, bytes.len() as u64) as usize;
         let (taken, done) = match fault {
             // The part that a failing disk wrote before it failed.
-            Some(Fault::Error) => (bytes.len() / 2, Err(error(Fault::Error))),
+            Some(DiskFault::Error) => (bytes.len() / 2, Err(error(DiskFault::Error))),
             Some(fault) => (bytes.len(), Err(error(fault))),
             None if fits < bytes.len() => (fits, Err(io::ErrorKind::StorageFull.into())),
             None => (bytes.len(), Ok(())),
@@ -62,7 +62,7 @@ impl RawFile for SimFile {
                 Ok(())
             }
             Some(fault) => {
-                if fault == Fault::Error {
+                if fault == DiskFault::Error {
                     content.unsynced.clear();
                 }
                 Err(error(fault))

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use super::{Fault, Random, SimFiles};
+use super::{DiskFault, Random, SimFiles};
 use crate::StoreError;
 use crate::disk::engine::background::{compaction_thread, flush};
-use crate::disk::engine::shared::{Background, Shared};
+use crate::disk::engine::shared::{Background, SharedEngine};
 use crate::disk::engine::writer::BACKGROUND;
 use crate::disk::{DiskOptions, DiskReader, DiskStore};
 use crate::fs::vfs::Files;
@@ -80,7 +80,7 @@ impl SimDisk {
 
     /// Injects a fault at the operation that is `after` operations ahead. Removes any earlier fault
     /// and limit of space.
-    pub fn inject(&self, fault: Fault, after: u64) {
+    pub fn inject(&self, fault: DiskFault, after: u64) {
         self.0.inject(Some((fault, after)));
     }
 
@@ -99,7 +99,7 @@ impl SimDisk {
         self.0.has_failed()
     }
 
-    /// Whether an injected [`Fault::Crash`] has happened.
+    /// Whether an injected [`DiskFault::Crash`] has happened.
     pub fn is_down(&self) -> bool {
         self.0.is_down()
     }
@@ -113,7 +113,7 @@ impl DiskReader {
 }
 
 /// Does the flush and the compaction that are due.
-pub(in crate::disk) fn step(shared: &Shared) {
+pub(in crate::disk) fn step(shared: &SharedEngine) {
     flush::step(shared);
     compaction_thread::step(shared);
 }

@@ -44,7 +44,7 @@ impl Random {
 
 /// A fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
+pub enum DiskFault {
     /// The machine crashes: this operation is half done, and none follows.
     Crash,
     /// This operation fails. A failed write may have written a part. After a failed sync the
@@ -92,9 +92,9 @@ struct Disk {
     contents: Vec<Content>,
     dirs: Vec<SimDir>,
     operations: u64,
-    fault: Option<(Fault, u64)>,
+    fault: Option<(DiskFault, u64)>,
     /// A second fault, so that a full disk can crash.
-    second: Option<(Fault, u64)>,
+    second: Option<(DiskFault, u64)>,
     /// The number of the process that may use the disk.
     process: u64,
     /// Maximum number of bytes of all files with a name.
@@ -139,7 +139,7 @@ fn change(names: &mut Names, change: &Change) {
 
 impl Disk {
     /// Counts an operation of a process. Returns the fault that hits it, if any.
-    fn step(&mut self, process: u64) -> io::Result<Option<Fault>> {
+    fn step(&mut self, process: u64) -> io::Result<Option<DiskFault>> {
         if process != self.process {
             return Err(io::Error::other("the process was killed"));
         }
@@ -153,14 +153,14 @@ impl Disk {
                 continue;
             }
             match fault {
-                Fault::Crash => {
+                DiskFault::Crash => {
                     self.is_down = true;
                     return Ok(Some(fault));
                 }
-                Fault::Error => hits = Some(fault),
-                Fault::Full(bytes) | Fault::FullCopying(bytes) => {
+                DiskFault::Error => hits = Some(fault),
+                DiskFault::Full(bytes) | DiskFault::FullCopying(bytes) => {
                     self.capacity = Some(self.used() + bytes);
-                    self.is_copying = matches!(fault, Fault::FullCopying(_));
+                    self.is_copying = matches!(fault, DiskFault::FullCopying(_));
                 }
             }
         }
@@ -225,11 +225,11 @@ impl Disk {
     }
 }
 
-fn error(fault: Fault) -> io::Error {
+fn error(fault: DiskFault) -> io::Error {
     match fault {
-        Fault::Crash => io::Error::other("the machine went down"),
-        Fault::Error => io::Error::other("injected fault"),
-        Fault::Full(_) | Fault::FullCopying(_) => io::ErrorKind::StorageFull.into(),
+        DiskFault::Crash => io::Error::other("the machine went down"),
+        DiskFault::Error => io::Error::other("injected fault"),
+        DiskFault::Full(_) | DiskFault::FullCopying(_) => io::ErrorKind::StorageFull.into(),
     }
 }
 
@@ -289,15 +289,15 @@ impl SimFiles {
 
     /// Injects `fault` at the operation that is `after` operations ahead. Removes any earlier fault
     /// and limit of space.
-    pub(in crate::disk) fn inject(&self, fault: Option<(Fault, u64)>) {
+    pub(in crate::disk) fn inject(&self, fault: Option<(DiskFault, u64)>) {
         self.inject_both(fault, None);
     }
 
     /// Like [`Self::inject`], with two faults.
     pub(in crate::disk) fn inject_both(
         &self,
-        fault: Option<(Fault, u64)>,
-        second: Option<(Fault, u64)>,
+        fault: Option<(DiskFault, u64)>,
+        second: Option<(DiskFault, u64)>,
     ) {
         let mut disk = self.disk.lock();
         let now = disk.operations;

@@ -34,7 +34,10 @@ fn committed() -> impl Strategy<Value = CommittedState> {
                 staged.record(BatchId { epoch, sequence }, checksum);
             }
             staged.set_complete(complete);
-            committed.apply(&staged, &crate::state::tenants::Tenants::with_capacity(0));
+            committed.apply(
+                &staged,
+                &crate::state::tenants::TenantTable::with_capacity(0),
+            );
             committed
         })
 }

@@ -11,7 +11,7 @@ use crate::disk::files::manifest::Manifest;
 use crate::disk::repair::examine::examine_files;
 use crate::disk::run::block_at;
 use crate::disk::sample::options;
-use crate::disk::sim_disk::{Fault, Random, SimFiles};
+use crate::disk::sim_disk::{DiskFault, Random, SimFiles};
 use crate::disk::{DiskStore, count_orphans};
 use crate::fs::vfs::Files;
 use crate::verify::{finer_part, recount};
@@ -75,7 +75,7 @@ fn a_fault_at_every_operation_around_the_first_sighting_leaves_all_or_nothing() 
     for (write, before) in [(commit as Write, 5), (commit, 50), (ingest, 5)] {
         let operations = first_sighting(write, before, None);
         assert!(operations > 10, "{operations}");
-        for fault in [Fault::Crash, Fault::Error, Fault::Full(0)] {
+        for fault in [DiskFault::Crash, DiskFault::Error, DiskFault::Full(0)] {
             for at in 1..=operations {
                 first_sighting(write, before, Some((fault, at)));
             }
@@ -84,7 +84,7 @@ fn a_fault_at_every_operation_around_the_first_sighting_leaves_all_or_nothing() 
 }
 
 /// Writes the first events, closes the store and cuts the power. Returns the number of operations.
-fn first_sighting(write: Write, before: u32, fault: Option<(Fault, u64)>) -> u64 {
+fn first_sighting(write: Write, before: u32, fault: Option<(DiskFault, u64)>) -> u64 {
     let files = SimFiles::new();
     let is_dated = || Manifest::read(&files).expect("intact").is_dated;
     let mut store = open(&files);

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use crate::disk::files::journal::{Journal, SegmentReader, name, spare_name};
-use crate::disk::sim_disk::{Fault, Random, SimFiles};
+use crate::disk::sim_disk::{DiskFault, Random, SimFiles};
 use crate::disk::{DiskOptions, DiskStore};
 use crate::fs::vfs::Files;
 use crate::{Key, Store, StoreReader, WriteBatch};
@@ -45,7 +45,7 @@ fn a_segment_in_the_space_of_one_whose_sync_failed_survives_a_crash() {
         let files = SimFiles::new();
         let mut journal = Journal::create(&files, 1, 1, AHEAD_BYTES, None).expect("made");
         // It writes zeros, then the record, then syncs.
-        files.inject(Some((Fault::Error, 3)));
+        files.inject(Some((DiskFault::Error, 3)));
         let keys = vec![Key([7; 16]); 100];
         let failed = journal.append(1, &WriteBatch::default(), &keys, &[]);
         assert!(failed.is_err());
@@ -71,7 +71,7 @@ fn an_error_names_a_segment_by_the_name_that_it_has_now() {
     files.rename(&name(2), &spare_name()).expect("renamed");
     let reused = Journal::create(&files, 3, 1, 1024, Some(first.disk_bytes()));
     for (segment, mut journal) in [(1, new), (3, reused.expect("made"))] {
-        files.inject(Some((Fault::Error, 1)));
+        files.inject(Some((DiskFault::Error, 1)));
         let failed = journal.append(1, &WriteBatch::default(), &[Key([7; 16])], &[]);
         let told = failed.expect_err("a fault").to_string();
         assert!(told.contains(&name(segment)), "{told}");

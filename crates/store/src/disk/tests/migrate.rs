@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::disk::engine::shared::Background;
 use crate::disk::sample::{ITEMS, count, options};
-use crate::disk::sim_disk::{Fault, Random, SimFiles};
+use crate::disk::sim_disk::{DiskFault, Random, SimFiles};
 use crate::disk::{DiskOptions, DiskStore};
 use crate::fs::vfs::Files;
 use crate::verify::recount;
@@ -52,7 +52,7 @@ fn an_interrupted_conversion_begins_again() {
     assert!(items > 100 && operations > 20, "{items}, {operations}");
     for at in 1..=operations {
         let files = former();
-        files.inject(Some((Fault::Crash, at)));
+        files.inject(Some((DiskFault::Crash, at)));
         drop(open(&files));
         files.crash(&mut Random(at));
         files.inject(None);
@@ -119,7 +119,7 @@ fn a_store_with_cold_epochs_moves_them_into_its_next_checkpoint() {
 fn no_fault_loses_a_cold_epoch() {
     for at in 1..80 {
         let files = fixture("440f09e");
-        files.inject(Some((Fault::Crash, at)));
+        files.inject(Some((DiskFault::Crash, at)));
         if let Ok(mut store) = open(&files) {
             drop(count(&mut store, ITEMS).and_then(|()| store.checkpoint()));
             store.reader().step();

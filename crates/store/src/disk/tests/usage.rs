@@ -17,7 +17,7 @@ use crate::disk::{DiskOptions, DiskStore};
 use crate::usage::{Scan, UsageOf};
 use crate::util::hash::fold;
 use crate::{Store, StoreReader};
-use headcount_model::{ItemHash, Measure, Period, Quarter, TenantName, Usage, UsageKind};
+use headcount_model::{ItemHash, Period, Quarter, TenantName, Usage, UsageKind, UsageMeasure};
 
 /// Each begins with the one before, and the last is too long to be inline.
 const TENANTS: [&str; 3] = ["a", "a ", "a tenant with a very long name"];
@@ -62,7 +62,7 @@ fn post(store: &mut DiskStore, (at, time, ids): (usize, u32, Range<u32>), common
     new
 }
 
-fn asked(tenants: &[usize], boundaries: &[u32], measure: Measure) -> UsageOf {
+fn asked(tenants: &[usize], boundaries: &[u32], measure: UsageMeasure) -> UsageOf {
     UsageOf {
         tenants: tenants.iter().copied().map(tenant).collect(),
         period: Period::new(boundaries.iter().copied().map(quarter).collect()).expect("valid"),
@@ -87,11 +87,11 @@ impl Model {
         ids.filter(is_new).count() as u64
     }
 
-    fn usage(&self, at: usize, boundaries: &[u32], measure: Measure) -> Usage {
+    fn usage(&self, at: usize, boundaries: &[u32], measure: UsageMeasure) -> Usage {
         let count = |from: u32, to: u32| {
             let counts = |times: &&BTreeSet<u32>| match measure {
-                Measure::Distinct => times.range(from..to).next().is_some(),
-                Measure::New => times.first().is_some_and(|time| (from..to).contains(time)),
+                UsageMeasure::Distinct => times.range(from..to).next().is_some(),
+                UsageMeasure::New => times.first().is_some_and(|time| (from..to).contains(time)),
             };
             self.0[at].values().filter(counts).count() as u64
         };
@@ -99,8 +99,8 @@ impl Model {
         let to = boundaries[boundaries.len() - 1];
         let times = |at: usize| self.0[at].values().flatten();
         let sightings = match measure {
-            Measure::Distinct => times(at).filter(|time| (from..to).contains(time)).count(),
-            Measure::New => (0..TENANTS.len()).flat_map(times).count(),
+            UsageMeasure::Distinct => times(at).filter(|time| (from..to).contains(time)).count(),
+            UsageMeasure::New => (0..TENANTS.len()).flat_map(times).count(),
         };
         Usage {
             total: count(from, to),
@@ -128,17 +128,17 @@ impl Model {
             let cohorts = (0..boundaries.len()).map(|first| &boundaries[first..]);
             let each =
                 cohorts.flat_map(|cohort| cohort.windows(2).map(|seen| active(cohort, seen)));
-            (of(boundaries, Measure::New), each.collect())
+            (of(boundaries, UsageMeasure::New), each.collect())
         } else {
             let windows = boundaries.windows(shape.window() + 1);
-            let each = windows.map(|window| of(window, Measure::Distinct));
+            let each = windows.map(|window| of(window, UsageMeasure::Distinct));
             let own = &boundaries[shape.window() - 1..];
-            (of(own, Measure::Distinct), each.collect())
+            (of(own, UsageMeasure::Distinct), each.collect())
         };
         Usage {
             total,
             buckets,
-            ..self.usage(at, boundaries, Measure::Distinct)
+            ..self.usage(at, boundaries, UsageMeasure::Distinct)
         }
     }
 }
@@ -194,7 +194,7 @@ proptest! {
         let mut model = Model::default();
         let mut store = open(&files);
         for step in steps {
-            let [distinct, new] = [Measure::Distinct, Measure::New].map(|measure| {
+            let [distinct, new] = [UsageMeasure::Distinct, UsageMeasure::New].map(|measure| {
                 let expected = tenants.iter().map(|at| model.usage(*at, &boundaries, measure));
                 (asked(&tenants, &boundaries, measure), Vec::from_iter(expected))
             });
@@ -250,7 +250,7 @@ fn long_history(files: &SimFiles) -> (DiskStore, Model) {
 fn a_long_scan_can_be_cancelled_and_is_remembered_until_its_period_changes() {
     let (mut store, mut model) = long_history(&SimFiles::new());
     let boundaries = [2, 10, 38];
-    let measure = Measure::Distinct;
+    let measure = UsageMeasure::Distinct;
     let asked = asked(&[0], &boundaries, measure);
     let sizes = Sizes {
         ids_near: 1_000,
@@ -277,7 +277,7 @@ fn remembered_cohorts_lose_an_id_that_turns_out_to_be_older() {
     let (mut store, mut model) = long_history(&SimFiles::new());
     let boundaries = [2, 10, 38];
     let shape = UsageKind::Cohorts;
-    let plain = asked(&[0], &boundaries, Measure::Distinct);
+    let plain = asked(&[0], &boundaries, UsageMeasure::Distinct);
     let scan = |store: &DiskStore, asked| begin(store, asked, Sizes::default()).finish();
     scan(&store, &plain).expect("intact");
     let asked = UsageOf {

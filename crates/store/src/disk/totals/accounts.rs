@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use super::policy::{Budget, Rank};
+use super::policy::{Budget, EvictionRank};
 use super::running_total::RunningTotal;
 use headcount_model::TenantName;
 
 /// What the accounts hold for one entry.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Charge {
-    pub(super) rank: Rank,
+pub(super) struct AccountedBytes {
+    pub(super) rank: EvictionRank,
     pub(super) bytes: usize,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Accounts {
     pub(super) budget: Budget,
     pub(super) evicted: Evicted,
     bytes: usize,
-    order: BTreeMap<Rank, TenantName>,
+    order: BTreeMap<EvictionRank, TenantName>,
     clock: u64,
 }
 
@@ -60,26 +60,26 @@ impl Accounts {
     }
 
     /// The entry that is evicted next; `None` while the cache has room.
-    pub(super) fn victim(&self) -> Option<(&Rank, &TenantName)> {
+    pub(super) fn victim(&self) -> Option<(&EvictionRank, &TenantName)> {
         if self.bytes <= self.budget.eviction_bytes() {
             return None;
         }
         self.order.first_key_value()
     }
 
-    pub(super) fn add(&mut self, tenant: TenantName, charge: Charge) {
+    pub(super) fn add(&mut self, tenant: TenantName, charge: AccountedBytes) {
         self.bytes += charge.bytes;
         let other = self.order.insert(charge.rank, tenant);
         assert!(other.is_none(), "two entries must not have the same rank");
     }
 
-    pub(super) fn remove(&mut self, charge: Charge) -> TenantName {
+    pub(super) fn remove(&mut self, charge: AccountedBytes) -> TenantName {
         self.subtract(charge.bytes);
         #[expect(clippy::expect_used, reason = "an assertion on the accounts")]
         (self.order.remove(&charge.rank)).expect("each entry must have its place in the order")
     }
 
-    pub(super) fn change(&mut self, before: Charge, after: Charge) {
+    pub(super) fn change(&mut self, before: AccountedBytes, after: AccountedBytes) {
         if before.rank == after.rank {
             self.subtract(before.bytes);
             self.bytes += after.bytes;

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::entries::Entries;
 use super::pagings::Pagings;
 use super::policy::Budget;
-use super::running_total::Scanned;
+use super::running_total::ScannedMove;
 use super::tenant::Tenant;
 use super::{Request, Seeding, SeedingPermit, TableSnapshot};
 use crate::disk::chunk::record::StagedChange;
@@ -111,7 +111,12 @@ impl TotalsCache {
     }
 
     /// Completes the move of a snapshot.
-    pub(crate) fn arrive(&self, tenant: &TenantName, snapshot: &TableSnapshot, scanned: Scanned) {
+    pub(crate) fn arrive(
+        &self,
+        tenant: &TenantName,
+        snapshot: &TableSnapshot,
+        scanned: ScannedMove,
+    ) {
         // If the entry is gone, the rows are freed here, after the lock.
         let mut scanned = Some(scanned);
         self.edit(tenant, |tenant| tenant.arrive(snapshot, &mut scanned));

@@ -10,7 +10,7 @@ use std::ops::Bound;
 use super::Request;
 use super::accounts::{Accounts, Evicted};
 use super::policy::{Budget, CommitCredit};
-use super::tenant::{Entry, Tenant};
+use super::tenant::{CachedTotal, Tenant};
 use crate::disk::chunk::record::StagedChange;
 use headcount_model::{MeterPageQuery, TenantName};
 
@@ -21,7 +21,7 @@ const CHANGES_PER_STEP: usize = 64;
 
 pub(super) struct Entries {
     /// No tenant's list is empty.
-    tenants: BTreeMap<TenantName, Vec<Entry>>,
+    tenants: BTreeMap<TenantName, Vec<CachedTotal>>,
     accounts: Accounts,
 }
 
@@ -86,7 +86,7 @@ impl Entries {
             let from = (Bound::Included(query.start_in(span)), Bound::Unbounded);
             (self.tenants.range::<str, _>(from)).take_while(|(name, _)| span.has(name.as_str()))
         });
-        let serves = |entry: &Entry| entry.total.distance(request).is_some();
+        let serves = |entry: &CachedTotal| entry.total.distance(request).is_some();
         let served = spanned.filter(|(_, entries)| entries.iter().any(serves));
         (served.take(tenants_max).map(|(name, _)| name.clone())).collect()
     }

@@ -29,7 +29,7 @@ use smallvec::SmallVec;
 use headcount_model::{Aggregate, DIMENSIONS_MAX, LimitMeasure, MeterPageQuery, Scope, Subset};
 
 pub(crate) use self::permit::SeedingPermit;
-pub(crate) use self::running_total::{Scanned, TableSnapshot};
+pub(crate) use self::running_total::{ScannedMove, TableSnapshot};
 pub(crate) use self::tenant::Seeding;
 
 pub(crate) type Filter = BTreeMap<String, BTreeSet<String>>;

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::slice::Slice;
 use crate::disk::chunk::record::StagedChange;
-use headcount_model::{Aggregate, Cell, MeterPageQuery, PageEnd, TenantName};
+use headcount_model::{Aggregate, BucketAggregate, MeterPageQuery, PageEnd, TenantName};
 
 /// The most pagings of a store.
 const PAGINGS_MAX: usize = 16;
@@ -33,7 +33,7 @@ const MARGIN_FACTOR: u64 = 8;
 pub(crate) struct Ahead {
     pub(crate) end_ms: u64,
     /// The tenant's buckets.
-    pub(crate) buckets: Vec<Cell>,
+    pub(crate) buckets: Vec<BucketAggregate>,
     pub(crate) slice: Slice,
     pub(crate) order: Vec<u32>,
 }

@@ -144,7 +144,7 @@ pub(super) enum Class {
 
 /// An entry's place in the order of eviction: the least rank goes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Rank {
+pub(super) struct EvictionRank {
     class: Class,
     /// A tick of the cache's clock. No two entries have the same.
     last_read: u64,
@@ -165,7 +165,7 @@ pub(super) fn are_rivals(one: &Range<u64>, other: &Range<u64>) -> bool {
 }
 
 /// What the policy remembers of an entry. It can outlive the entry's table.
-pub(super) struct History {
+pub(super) struct UseHistory {
     last_read: u64,
     reads: u32,
     is_superseded: bool,
@@ -180,7 +180,7 @@ pub(super) struct History {
     backoff_scans: u32,
 }
 
-impl History {
+impl UseHistory {
     /// The history of an entry that a read creates.
     pub(super) fn new(now: u64, is_overlapping: bool) -> Self {
         Self {
@@ -203,7 +203,7 @@ impl History {
 
     /// An entry without a table is ordinary: in a cache that is full of abandoned tables, it must
     /// live until its reads have ended its probation.
-    pub(super) fn rank(&self, has_table: bool, is_large: bool) -> Rank {
+    pub(super) fn rank(&self, has_table: bool, is_large: bool) -> EvictionRank {
         let class = if self.is_superseded {
             Class::Superseded
         } else if has_table && self.is_on_probation(is_large) {
@@ -212,7 +212,7 @@ impl History {
             Class::Ordinary
         };
         let last_read = self.last_read;
-        Rank { class, last_read }
+        EvictionRank { class, last_read }
     }
 
     pub(super) fn last_read(&self) -> u64 {

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use super::policy::{Unread, gap_ms};
-use super::table::{Table, Totals, key_of};
+use super::table::{CountAndSum, Table, key_of};
 use super::{Request, Subject};
 use headcount_model::{Horizon, Labels, VersionParts};
 
@@ -34,7 +34,7 @@ pub(crate) struct TableSnapshot {
 }
 
 /// What the read of a [`TableSnapshot`] has scanned for its move.
-pub(crate) struct Scanned {
+pub(crate) struct ScannedMove {
     /// The new table, if the move is a seeding.
     pub(crate) seed: Option<Table>,
     /// The rest of the difference between the two periods.
@@ -256,7 +256,7 @@ impl RunningTotal {
         let passes = (of.filter.iter()).all(|(name, allowed)| allowed.contains(text(name)));
         if passes && of.subset.has(&of.meter, line) {
             let key = key_of(buffer, of.names.iter().map(text));
-            let added = Totals::new(1, value).signed(sign);
+            let added = CountAndSum::new(1, value).signed(sign);
             if let Some(to) = self.moving.as_mut().filter(|_| is_moved) {
                 (to.later).add(key, added.signed(if is_covered { -1 } else { 1 }));
             }
@@ -272,7 +272,7 @@ impl RunningTotal {
     }
 
     /// Completes the present move with what [its read](Self::is_moved_by) has scanned.
-    pub(super) fn arrive(&mut self, Scanned { seed, mut edges }: Scanned) {
+    pub(super) fn arrive(&mut self, ScannedMove { seed, mut edges }: ScannedMove) {
         let Some(to) = self.moving.take() else { return };
         edges.add_all(&to.later, 1);
         self.recent.iter().for_each(|rows| edges.add_all(rows, 1));

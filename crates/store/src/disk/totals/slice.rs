@@ -7,8 +7,8 @@
 //! for the bucket, so that a group's rows sort together. Empty buckets have no row.
 
 use super::keys::{Keys, push_sparingly};
-use super::table::Totals;
-use headcount_model::{Aggregate, Cell};
+use super::table::CountAndSum;
+use headcount_model::{Aggregate, BucketAggregate};
 
 /// The memory of a row in an order, and in the marks of an eviction.
 const ORDER_BYTES: usize = size_of::<u32>() + size_of::<bool>();
@@ -34,7 +34,7 @@ pub(crate) struct SliceRow<'s> {
     pub(crate) bucket: usize,
     /// The signed number of lines.
     pub(crate) count: i64,
-    pub(crate) cell: Cell,
+    pub(crate) cell: BucketAggregate,
 }
 
 /// See the module documentation. Not for distinct counts.
@@ -44,7 +44,7 @@ pub(crate) struct Slice {
     has_buckets: bool,
     rows: Keys,
     /// For each row, its count and its cell's value.
-    totals: Vec<Totals>,
+    totals: Vec<CountAndSum>,
     /// For [`Aggregate::Latest`], the time of each row's cell.
     times_ms: Vec<u64>,
     key: String,
@@ -70,12 +70,12 @@ impl Slice {
 
     /// The memory in bytes, with that of an [order](Self::order).
     pub(crate) fn bytes(&self) -> usize {
-        let totals = self.totals.capacity() * (size_of::<Totals>() + ORDER_BYTES);
+        let totals = self.totals.capacity() * (size_of::<CountAndSum>() + ORDER_BYTES);
         self.rows.bytes() + totals + self.times_ms.capacity() * size_of::<u64>()
     }
 
     #[inline]
-    fn cell(&self, row: usize) -> Cell {
+    fn cell(&self, row: usize) -> BucketAggregate {
         let time_ms = self.times_ms.get(row).copied().unwrap_or_default();
         Some((time_ms, self.totals.get(row)?.sum()))
     }
@@ -112,12 +112,13 @@ impl Slice {
         let merged = self.aggregate.merge(self.cell(row), added.cell);
         let (time_ms, value) = merged.unwrap_or_default();
         if row == self.totals.len() {
-            push_sparingly(&mut self.totals, Totals::default());
+            push_sparingly(&mut self.totals, CountAndSum::default());
             if self.aggregate == Aggregate::Latest {
                 push_sparingly(&mut self.times_ms, 0);
             }
         }
-        self.totals[row] = Totals::new(self.totals[row].count.wrapping_add(added.count), value);
+        self.totals[row] =
+            CountAndSum::new(self.totals[row].count.wrapping_add(added.count), value);
         if let Some(latest) = self.times_ms.get_mut(row) {
             *latest = time_ms;
         }

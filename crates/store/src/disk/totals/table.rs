@@ -13,12 +13,12 @@ use headcount_model::{Decimal, ItemHash};
 
 /// A count and a sum, in 32 bytes. A [`Decimal`] field would pad them to 48.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Totals {
+pub(crate) struct CountAndSum {
     pub(crate) count: i64,
     sum: [u64; 3],
 }
 
-impl Totals {
+impl CountAndSum {
     #[inline]
     pub(crate) fn new(count: i64, sum: Decimal) -> Self {
         let (whole, fraction) = sum.parts();
@@ -63,9 +63,9 @@ pub(crate) fn split_key(key: &str, column: usize) -> (&str, String) {
 #[derive(Clone, Default)]
 pub(crate) struct Table {
     keys: Keys,
-    totals: Vec<Totals>,
+    totals: Vec<CountAndSum>,
     /// The totals of all rows.
-    pub(crate) all: Totals,
+    pub(crate) all: CountAndSum,
     /// The number of rows with a positive count.
     live: i64,
     distinct: Option<Box<Distinct>>,
@@ -102,19 +102,19 @@ impl Table {
         let of_distinct = |of: &Distinct| {
             of.counts.as_ref().map_or(size_of::<Self>(), Self::bytes) + 20 * self.totals.len()
         };
-        let rows = self.keys.bytes() + self.totals.capacity() * size_of::<Totals>();
+        let rows = self.keys.bytes() + self.totals.capacity() * size_of::<CountAndSum>();
         size_of::<Self>() + rows + self.distinct.as_deref().map_or(0, of_distinct)
     }
 
     #[inline]
-    pub(crate) fn row(&self, row: u32) -> (&str, Totals) {
+    pub(crate) fn row(&self, row: u32) -> (&str, CountAndSum) {
         (self.keys.get(row), self.totals[row as usize])
     }
 
     /// The rows that are not empty.
-    pub(crate) fn rows(&self) -> impl Iterator<Item = (&str, Totals)> {
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (&str, CountAndSum)> {
         let rows = (0..self.len()).map(|row| self.row(row));
-        rows.filter(|(_, totals)| *totals != Totals::default())
+        rows.filter(|(_, totals)| *totals != CountAndSum::default())
     }
 
     #[inline]
@@ -122,8 +122,8 @@ impl Table {
         self.keys.find(key)
     }
 
-    pub(crate) fn get(&self, key: &str) -> Totals {
-        (self.find(key)).map_or_else(Totals::default, |row| self.totals[row as usize])
+    pub(crate) fn get(&self, key: &str) -> CountAndSum {
+        (self.find(key)).map_or_else(CountAndSum::default, |row| self.totals[row as usize])
     }
 
     /// The row of a key, which is appended if it is new.
@@ -135,13 +135,13 @@ impl Table {
             if let Some(distinct) = self.distinct.as_mut().filter(|_| grows) {
                 (distinct.by_key, distinct.by_hash) = Default::default();
             }
-            push_sparingly(&mut self.totals, Totals::default());
+            push_sparingly(&mut self.totals, CountAndSum::default());
         }
         row
     }
 
     #[inline]
-    pub(crate) fn add_at(&mut self, row: u32, added: Totals) {
+    pub(crate) fn add_at(&mut self, row: u32, added: CountAndSum) {
         let totals = &mut self.totals[row as usize];
         let was_live = totals.count > 0;
         (*totals, self.all) = (totals.plus(added), self.all.plus(added));
@@ -150,7 +150,7 @@ impl Table {
         self.count_value(row, change);
     }
 
-    pub(crate) fn add(&mut self, key: &str, added: Totals) {
+    pub(crate) fn add(&mut self, key: &str, added: CountAndSum) {
         let row = self.row_of(key);
         self.add_at(row, added);
     }
@@ -166,7 +166,7 @@ impl Table {
             && let (value, rest) = split_key(self.keys.get(row), of.column)
             && !value.is_empty()
         {
-            counts.add(&rest, Totals::new(change, Decimal::ZERO));
+            counts.add(&rest, CountAndSum::new(change, Decimal::ZERO));
         }
     }
 
@@ -207,12 +207,12 @@ impl Table {
         };
         for (key, totals) in self.rows() {
             let totals = totals.plus(other.get(key));
-            if totals != Totals::default() {
+            if totals != CountAndSum::default() {
                 sum.add(key, totals);
             }
         }
         for (key, totals) in other.rows() {
-            if self.get(key) == Totals::default() {
+            if self.get(key) == CountAndSum::default() {
                 sum.add(key, totals);
             }
         }

@@ -8,30 +8,30 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use super::accounts::{Accounts, Charge};
+use super::accounts::{AccountedBytes, Accounts};
 use super::policy::{
-    self, Budget, CommitCredit, History, LATEST_TABLES, RIVALS_MIN, Rank, TABLES_MAX,
+    self, Budget, CommitCredit, EvictionRank, LATEST_TABLES, RIVALS_MIN, TABLES_MAX, UseHistory,
 };
-use super::running_total::{Rewrite, RunningTotal, Scanned};
+use super::running_total::{Rewrite, RunningTotal, ScannedMove};
 use super::table::Table;
 use super::{Request, TableSnapshot};
 use crate::disk::chunk::record::StagedChange;
 use headcount_model::TenantName;
 
 /// A running total, which may lack its table, and what the cache knows about it.
-pub(super) struct Entry {
+pub(super) struct CachedTotal {
     pub(super) total: RunningTotal,
-    history: History,
-    pub(super) charge: Charge,
+    history: UseHistory,
+    pub(super) charge: AccountedBytes,
 }
 
-fn charge_of(total: &RunningTotal, history: &History, budget: Budget) -> Charge {
+fn charge_of(total: &RunningTotal, history: &UseHistory, budget: Budget) -> AccountedBytes {
     let bytes = total.bytes();
     let rank = history.rank(total.has_table(), budget.is_large(bytes));
-    Charge { rank, bytes }
+    AccountedBytes { rank, bytes }
 }
 
-impl Entry {
+impl CachedTotal {
     fn recharge(&mut self, accounts: &mut Accounts) {
         let charge = charge_of(&self.total, &self.history, accounts.budget);
         accounts.change(self.charge, charge);
@@ -63,7 +63,7 @@ pub(crate) enum Seeding {
 
 /// What a read gets from the cache.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct CacheLookup {
     pub(super) snapshots: Vec<TableSnapshot>,
     /// The requests that found a table, and the others.
     pub(super) hits: u64,
@@ -73,7 +73,7 @@ pub(super) struct Found {
 /// A tenant's entries, together with the accounts that their changes are charged to.
 pub(super) struct Tenant<'t> {
     pub(super) name: &'t TenantName,
-    pub(super) entries: &'t mut Vec<Entry>,
+    pub(super) entries: &'t mut Vec<CachedTotal>,
     pub(super) accounts: &'t mut Accounts,
 }
 
@@ -83,9 +83,9 @@ impl Tenant<'_> {
         &mut self,
         requests: impl IntoIterator<Item = (usize, Request<'q>)>,
         seeding: Seeding,
-    ) -> Found {
+    ) -> CacheLookup {
         let began = self.accounts.tick();
-        let mut found = Found::default();
+        let mut found = CacheLookup::default();
         for (number, request) in requests {
             if !request.is_cacheable() {
                 found.misses += 1;
@@ -122,7 +122,7 @@ impl Tenant<'_> {
     pub(super) fn note_scan(&mut self, request: &Request<'_>) {
         let at = self.nearest(request);
         let at = at.unwrap_or_else(|| self.create(request));
-        let Entry { total, history, .. } = &mut self.entries[at];
+        let CachedTotal { total, history, .. } = &mut self.entries[at];
         if !total.is_active() {
             history.note_scan();
             // The entry follows a rolling window.
@@ -132,7 +132,7 @@ impl Tenant<'_> {
     }
 
     /// Completes the move of a snapshot. Takes `scanned`, unless the entry was evicted meanwhile.
-    pub(super) fn arrive(&mut self, snapshot: &TableSnapshot, scanned: &mut Option<Scanned>) {
+    pub(super) fn arrive(&mut self, snapshot: &TableSnapshot, scanned: &mut Option<ScannedMove>) {
         if let Some(at) = self.moved_by(snapshot)
             && let Some(scanned) = scanned.take()
         {
@@ -195,8 +195,8 @@ impl Tenant<'_> {
 
     /// Whether a table is not worth its upkeep, beside the others that lines of `time_ms` update.
     fn is_abandoned(&self, at: usize, time_ms: u64) -> bool {
-        let Entry { total, history, .. } = &self.entries[at];
-        let is_later = |other: &&Entry| {
+        let CachedTotal { total, history, .. } = &self.entries[at];
+        let is_later = |other: &&CachedTotal| {
             other.history.is_read_since(history.last_read()) && other.total.is_updated_at(time_ms)
         };
         // Last month's table is among the latest too, if its limit has no `to`.
@@ -245,7 +245,7 @@ impl Tenant<'_> {
     }
 
     /// Evicts the entry that has this rank.
-    pub(super) fn evict_ranked(&mut self, rank: Rank) {
+    pub(super) fn evict_ranked(&mut self, rank: EvictionRank) {
         let mut ranks = self.entries.iter().map(|entry| entry.charge.rank);
         #[expect(clippy::expect_used, reason = "an assertion on the accounts")]
         let at = (ranks.position(|other| other == rank)).expect("each rank must have its entry");
@@ -280,12 +280,12 @@ impl Tenant<'_> {
         let is_overlapping = self.inform_others(None, request);
         self.enforce_counts();
         let total = RunningTotal::new(Arc::new(request.subject()), request.period.clone());
-        let history = History::new(self.accounts.tick(), is_overlapping);
+        let history = UseHistory::new(self.accounts.tick(), is_overlapping);
         let charge = charge_of(&total, &history, self.accounts.budget);
         self.accounts.add(self.name.clone(), charge);
         // Most tenants have one or two entries, and spare capacity is not charged.
         self.entries.reserve_exact(1);
-        self.entries.push(Entry {
+        self.entries.push(CachedTotal {
             total,
             history,
             charge,
@@ -295,7 +295,7 @@ impl Tenant<'_> {
 
     fn read_again(&mut self, at: usize, request: &Request<'_>) -> usize {
         let is_overlapping = self.inform_others(Some(at), request);
-        let Entry { total, history, .. } = &mut self.entries[at];
+        let CachedTotal { total, history, .. } = &mut self.entries[at];
         history.note_read(self.accounts.tick(), is_overlapping, total.has_table());
         at
     }
@@ -326,7 +326,7 @@ impl Tenant<'_> {
         let share_bytes = self.accounts.budget.share_bytes;
         while self.bytes() > share_bytes {
             // Evicting others would not make room for a table that exceeds the share alone.
-            let oversized = |entry: &Entry| entry.charge.bytes > share_bytes;
+            let oversized = |entry: &CachedTotal| entry.charge.bytes > share_bytes;
             match self.entries.iter().position(oversized) {
                 Some(at) if self.entries[at].total.is_active() => {
                     self.drop_table_and_back_off(at);
@@ -343,7 +343,7 @@ impl Tenant<'_> {
     /// table, and abandoned tables do not keep a new period from counting its scans.
     fn enforce_counts(&mut self) {
         for is_active in [true, false] {
-            let is_counted = |entry: &Entry| entry.total.is_active() == is_active;
+            let is_counted = |entry: &CachedTotal| entry.total.is_active() == is_active;
             while self.entries.len() > TABLES_MAX
                 && self.entries.iter().filter(|it| is_counted(it)).count() > TABLES_MAX
             {
@@ -361,7 +361,7 @@ impl Tenant<'_> {
     }
 
     /// The entry with the least rank among the candidates, of which there must be one.
-    fn victim(&self, is_candidate: impl Fn(&Entry) -> bool) -> usize {
+    fn victim(&self, is_candidate: impl Fn(&CachedTotal) -> bool) -> usize {
         let candidates = (0..self.entries.len()).filter(|at| is_candidate(&self.entries[*at]));
         let least = candidates.min_by_key(|at| self.entries[*at].charge.rank);
         least.unwrap_or_default()

@@ -12,7 +12,7 @@ use crate::query::local::CommittedGuard;
 use headcount_model::{ItemHash, TenantName, TenantRange};
 use headcount_store::memory::{MemoryReader, MemoryStore};
 use headcount_store::usage::{Scan, UsageOf};
-use headcount_store::{PendingRead, Snapshot, Store, StoreError, StoreReader, TenantCount};
+use headcount_store::{PendingRead, Snapshot, Store, StoreError, StoreReader, StoredCount};
 
 /// A reader of a store that commits the next batch before each read, as under load.
 #[derive(Clone)]
@@ -64,7 +64,7 @@ impl StoreReader for Busy {
         &self,
         committed: &CommittedGuard<'_>,
         range: &TenantRange,
-    ) -> PendingRead<Vec<TenantCount>> {
+    ) -> PendingRead<Vec<StoredCount>> {
         self.reader.list(committed, range)
     }
 

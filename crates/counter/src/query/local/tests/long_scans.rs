@@ -8,10 +8,10 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use super::*;
 use crate::query::turns::LONG_SCANS_MAX;
-use headcount_model::{Measure, Period, Quarter};
-use headcount_rpc::{Scanned, UsageQuery};
+use headcount_model::{Period, Quarter, UsageMeasure};
+use headcount_rpc::{ScannedUsage, UsageQuery};
 use headcount_store::usage::{Scan, UsageOf};
-use headcount_store::{Snapshot, StoreError, TenantCount};
+use headcount_store::{Snapshot, StoreError, StoredCount};
 
 /// A reader whose scans report their start (`true`) and end. A scan for `new` is too large.
 #[derive(Clone)]
@@ -30,7 +30,7 @@ impl StoreReader for Endless {
             let _ = tell.send(false);
             Ok(None)
         });
-        let sightings = if asked.measure == Measure::New {
+        let sightings = if asked.measure == UsageMeasure::New {
             u64::MAX
         } else {
             1
@@ -55,7 +55,7 @@ impl StoreReader for Endless {
         self.0.counts(at, of)
     }
 
-    fn list(&self, at: &CommittedGuard<'_>, range: &TenantRange) -> PendingRead<Vec<TenantCount>> {
+    fn list(&self, at: &CommittedGuard<'_>, range: &TenantRange) -> PendingRead<Vec<StoredCount>> {
         self.0.list(at, range)
     }
 
@@ -75,7 +75,7 @@ async fn long_scans_take_turns_are_limited_and_end_with_their_query() {
         let counter = counter.clone();
         async move { counter.read(&query, &ReadRequirement::default()).await }.boxed()
     };
-    let mut admitted = Vec::from_iter((0..LONG_SCANS_MAX).map(|_| scan(Measure::Distinct)));
+    let mut admitted = Vec::from_iter((0..LONG_SCANS_MAX).map(|_| scan(UsageMeasure::Distinct)));
     assert!(
         admitted
             .iter_mut()
@@ -87,14 +87,14 @@ async fn long_scans_take_turns_are_limited_and_end_with_their_query() {
     );
 
     assert_eq!(
-        scan(Measure::Distinct).now_or_never(),
+        scan(UsageMeasure::Distinct).now_or_never(),
         Some(Err(QueryError::Busy))
     );
-    let refused = scan(Measure::New)
+    let refused = scan(UsageMeasure::New)
         .now_or_never()
         .expect("at once")
         .expect("answers");
-    assert!(matches!(refused.value, Scanned::TooLarge { .. }));
+    assert!(matches!(refused.value, ScannedUsage::TooLarge { .. }));
     log.append(batch(1)).await.expect("appended");
     let counted = contains(&counter, 1, required(1, LONG)).await;
     assert!(counted.expect("answers").value.counted);

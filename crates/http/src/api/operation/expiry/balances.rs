@@ -13,8 +13,9 @@ use crate::error::Problem;
 use headcount_coordinator::plan::{PAGE_TENANTS_MAX, PlanError, Planner};
 use headcount_coordinator::{Consistency, ReadError, ReadOptions};
 use headcount_model::{
-    Aggregate, CARRY_DIMENSION, CarryTag, Cell, Decimal, Horizon, METER_GROUPS_MAX, MeterPageQuery,
-    MeterQuestion, Period, Quarter, Subset, TenantName, TenantSpan, is_mark, split_group_key,
+    Aggregate, BucketAggregate, CARRY_DIMENSION, CarryTag, Decimal, Horizon, METER_GROUPS_MAX,
+    MeterPageQuery, MeterQuestion, Period, Quarter, Subset, TenantName, TenantSpan, is_mark,
+    split_group_key,
 };
 
 /// No page is read after this time, so that the answer arrives before a client gives up.
@@ -58,7 +59,13 @@ struct Ledger {
 impl Ledger {
     /// `key` has the wallet's value, if there is one, and then the tag. The first of `cells`
     /// expires.
-    fn add(&mut self, tenant: &TenantName, key: &[String], cells: &[Cell], horizon: Horizon) {
+    fn add(
+        &mut self,
+        tenant: &TenantName,
+        key: &[String],
+        cells: &[BucketAggregate],
+        horizon: Horizon,
+    ) {
         let [value @ .., tag] = key else {
             return;
         };
@@ -209,7 +216,7 @@ impl Check<'_> {
     async fn each_group(
         &self,
         mut asked: MeterPageQuery,
-        mut each: impl FnMut(&TenantName, &[String], &[Cell]),
+        mut each: impl FnMut(&TenantName, &[String], &[BucketAggregate]),
     ) -> Result<(), Problem> {
         while Instant::now() < self.deadline {
             let held = self.planner.page(&asked, self.options.clone()).await;

@@ -21,11 +21,11 @@ use std::sync::atomic::Ordering;
 use super::flush;
 use super::tiers::{StoreSize, Tiers};
 use crate::StoreError;
-use crate::disk::engine::shared::{Shared, Version};
+use crate::disk::engine::shared::{SharedEngine, Version};
 use crate::disk::files::manifest::RunEntry;
 use crate::disk::meters::pointer_writer::scratch_bytes;
 use crate::disk::meters::write::{Inputs, ROWS_BETWEEN_CHECKS};
-use crate::disk::run::merge_iter::{KEYS_AT_ONCE, MergeIter, Source};
+use crate::disk::run::merge_iter::{KEYS_AT_ONCE, KeySource, MergeIter};
 use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::{is_of_readings, tenant_of};
 use crate::disk::run::writer::RunWriter;
@@ -37,7 +37,7 @@ const KEYS_BETWEEN_LOOKS: usize = 1 << 14;
 
 /// Removes the files of the obsolete runs that nobody reads any more. Returns whether others are
 /// left.
-pub(super) fn remove_unused(shared: &Shared) -> bool {
+pub(super) fn remove_unused(shared: &SharedEngine) -> bool {
     let mut obsolete = shared.obsolete.lock();
     // The current version lacks them, so a run that only this list holds gets no new users.
     let is_unused = |run: &mut Arc<Run>| Arc::strong_count(run) == 1;
@@ -52,7 +52,7 @@ pub(super) fn remove_unused(shared: &Shared) -> bool {
 }
 
 /// Whether there is space for a second copy of the runs and for the reserve.
-pub(super) fn has_space(shared: &Shared, numbers: &[u64]) -> bool {
+pub(super) fn has_space(shared: &SharedEngine, numbers: &[u64]) -> bool {
     let version = shared.version();
     let inputs = version
         .runs
@@ -67,16 +67,16 @@ pub(super) fn has_space(shared: &Shared, numbers: &[u64]) -> bool {
 
 /// Whether a full store leaves no space for compactions. With too many runs, only a compaction lets
 /// the waiting flush continue, and only that flush shows that the disk has space again.
-fn is_hopeless(shared: &Shared) -> bool {
+fn is_hopeless(shared: &SharedEngine) -> bool {
     shared.is_full() && shared.version().runs.len() < flush::RUNS_MAX
 }
 
 /// Whether no compaction is due.
-pub(crate) fn is_done(shared: &Shared) -> bool {
+pub(crate) fn is_done(shared: &SharedEngine) -> bool {
     next_job(shared, &[], u32::MAX).is_none()
 }
 
-pub(super) fn next_job(shared: &Shared, busy: &[u64], tiers: u32) -> Option<(u32, Vec<u64>)> {
+pub(super) fn next_job(shared: &SharedEngine, busy: &[u64], tiers: u32) -> Option<(u32, Vec<u64>)> {
     let entry = |run: &Arc<Run>| RunEntry {
         number: run.number,
         keys: run.weight(),
@@ -85,7 +85,7 @@ pub(super) fn next_job(shared: &Shared, busy: &[u64], tiers: u32) -> Option<(u32
     tiers_of(shared).pick(runs, busy, tiers)
 }
 
-fn tiers_of(shared: &Shared) -> Tiers {
+fn tiers_of(shared: &SharedEngine) -> Tiers {
     let runs = &shared.version().runs;
     let sizes = StoreSize {
         runs: runs.len(),
@@ -98,7 +98,7 @@ fn tiers_of(shared: &Shared) -> Tiers {
 /// Compacts the runs of `job`. `busy` are the inputs of the compactions that wait for this one.
 /// Cancels if the store must stop or is full.
 pub(super) fn merge(
-    shared: &Shared,
+    shared: &SharedEngine,
     job: (u32, Vec<u64>),
     busy: &mut Vec<u64>,
 ) -> Result<(), StoreError> {
@@ -116,7 +116,7 @@ pub(super) fn merge(
 /// Compacts runs for a purge, and also drops the erasure marks of `reopened`. For `purged_before`,
 /// see [`Inputs`].
 pub(crate) fn rewrite(
-    shared: &Shared,
+    shared: &SharedEngine,
     inputs: &[Arc<Run>],
     reopened: &ErasedTenants,
     purged_before: Horizon,
@@ -129,7 +129,7 @@ pub(crate) fn rewrite(
 
 /// One compaction.
 struct Merge<'m> {
-    shared: &'m Shared,
+    shared: &'m SharedEngine,
     inputs: &'m [Arc<Run>],
     tier: u32,
     /// The tenants whose keys it drops.
@@ -143,7 +143,7 @@ struct Merge<'m> {
 
 impl<'m> Merge<'m> {
     fn new(
-        shared: &'m Shared,
+        shared: &'m SharedEngine,
         inputs: &'m [Arc<Run>],
         tier: u32,
         reopened: Option<&'m ErasedTenants>,
@@ -206,7 +206,7 @@ impl<'m> Merge<'m> {
         let sightings = sightings.saturating_sub(hidden.sightings).min(keys);
         let filter = shared.filters.make_for(keys, sightings);
         let mut output = RunWriter::create_with(Arc::clone(&shared.files), number, filter)?;
-        let mut merged = MergeIter::new(inputs.iter().cloned().map(Source::run).collect())?;
+        let mut merged = MergeIter::new(inputs.iter().cloned().map(KeySource::run).collect())?;
         let mut hashes = Vec::with_capacity(KEYS_AT_ONCE);
         let mut unlooked = 0;
         let mut dropped = 0;
@@ -315,7 +315,7 @@ impl<'m> Merge<'m> {
 /// Publishes the reopened names to readers and the writer. `replace` installs the runs without
 /// their erasure marks; `marks` is the number of mark keys dropped.
 fn show_reopened(
-    shared: &Shared,
+    shared: &SharedEngine,
     reopened: &ErasedTenants,
     marks: u64,
     replace: impl FnOnce(&mut Version),

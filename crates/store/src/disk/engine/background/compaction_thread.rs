@@ -9,7 +9,7 @@ use super::compaction::{has_space, merge, next_job, remove_unused};
 use super::{flush, purge};
 use crate::StoreError;
 use crate::disk::engine::shared::metrics::timed;
-use crate::disk::engine::shared::{Shared, State, Stop};
+use crate::disk::engine::shared::{SharedEngine, StopRequest, ThreadState};
 use crate::disk::run::filters;
 
 /// Retry interval of a compaction that found no space although the file system reported enough, as
@@ -24,7 +24,7 @@ enum Job {
 }
 
 /// Runs the compaction thread until the store stops.
-pub(crate) fn work(shared: &Shared) {
+pub(crate) fn work(shared: &SharedEngine) {
     load_filters(shared);
     let mut earliest = None;
     while let Some(job) = wait_for_job(shared, earliest) {
@@ -34,11 +34,11 @@ pub(crate) fn work(shared: &Shared) {
 
 /// Starts the compaction that is due, if it has space, and ends it.
 #[cfg(any(test, feature = "test-util"))]
-pub(crate) fn step(shared: &Shared) {
+pub(crate) fn step(shared: &SharedEngine) {
     load_filters(shared);
     let job = {
         let mut state = shared.state();
-        if state.stop == Stop::No && !shared.is_poisoned() {
+        if state.stop == StopRequest::No && !shared.is_poisoned() {
             next_with_space(shared, &mut state, None)
         } else {
             None
@@ -53,7 +53,7 @@ pub(crate) fn step(shared: &Shared) {
 
 /// Reads the filters that the opening left out. Until then, each new key costs a block of their
 /// runs.
-fn load_filters(shared: &Shared) {
+fn load_filters(shared: &SharedEngine) {
     let runs = filters::unloaded(&shared.version().runs);
     if !runs.is_empty()
         && !shared.is_poisoned()
@@ -64,7 +64,7 @@ fn load_filters(shared: &Shared) {
 }
 
 /// Runs a compaction. If it found no space, returns the time of the next attempt.
-fn run(shared: &Shared, job: Job) -> Option<Instant> {
+fn run(shared: &SharedEngine, job: Job) -> Option<Instant> {
     let Job::Merge(job) = job else {
         purge::step(shared);
         return None;
@@ -85,11 +85,11 @@ fn run(shared: &Shared, job: Job) -> Option<Instant> {
 
 /// Waits for a compaction that has space, but at least until `earliest`. Returns `None` if the
 /// thread must end.
-fn wait_for_job(shared: &Shared, earliest: Option<Instant>) -> Option<Job> {
+fn wait_for_job(shared: &SharedEngine, earliest: Option<Instant>) -> Option<Job> {
     loop {
         let is_left = remove_unused(shared);
         let mut state = shared.state();
-        if state.stop != Stop::No || shared.is_poisoned() {
+        if state.stop != StopRequest::No || shared.is_poisoned() {
             return None;
         }
         let job = next_with_space(shared, &mut state, earliest);
@@ -107,7 +107,11 @@ fn wait_for_job(shared: &Shared, earliest: Option<Instant>) -> Option<Job> {
 }
 
 /// Returns the compaction that is due if it has space, and records whether one starts or waits.
-fn next_with_space(shared: &Shared, state: &mut State, earliest: Option<Instant>) -> Option<Job> {
+fn next_with_space(
+    shared: &SharedEngine,
+    state: &mut ThreadState,
+    earliest: Option<Instant>,
+) -> Option<Job> {
     let job = next_job(shared, &[], u32::MAX);
     let is_due = job.is_some();
     if let Some(job) = job
@@ -130,7 +134,7 @@ fn next_with_space(shared: &Shared, state: &mut State, earliest: Option<Instant>
     None
 }
 
-fn no_space(shared: &Shared) -> StoreError {
+fn no_space(shared: &SharedEngine) -> StoreError {
     let full = io::ErrorKind::StorageFull.into();
     StoreError::writing("compact runs in", shared.files.dir_path())(full)
 }

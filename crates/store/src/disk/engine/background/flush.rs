@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use crate::disk::engine::shared::metrics::timed;
-use crate::disk::engine::shared::{Flush, Shared, State, Stop};
+use crate::disk::engine::shared::{Flush, SharedEngine, StopRequest, ThreadState};
 use crate::disk::files::journal;
 use crate::disk::files::manifest::RunEntry;
 use crate::disk::meters::write::Inputs;
@@ -38,7 +38,7 @@ enum Job {
 }
 
 /// Runs the flush thread until the store stops.
-pub(crate) fn work(shared: &Shared) {
+pub(crate) fn work(shared: &SharedEngine) {
     let mut pauses = 1;
     loop {
         let done = match wait_for_job(shared, pauses) {
@@ -56,7 +56,7 @@ pub(crate) fn work(shared: &Shared) {
 
 /// Does what is to do now.
 #[cfg(any(test, feature = "test-util"))]
-pub(crate) fn step(shared: &Shared) {
+pub(crate) fn step(shared: &SharedEngine) {
     let job = next_job(shared, &shared.state());
     let done = match job {
         Job::Flush(flush) => attempt(shared, &flush),
@@ -69,7 +69,7 @@ pub(crate) fn step(shared: &Shared) {
 }
 
 /// Waits for the next job.
-fn wait_for_job(shared: &Shared, pauses: u32) -> Job {
+fn wait_for_job(shared: &SharedEngine, pauses: u32) -> Job {
     let look_at = Instant::now() + shared.options.space_check_interval * pauses;
     let mut state = shared.state();
     loop {
@@ -81,11 +81,11 @@ fn wait_for_job(shared: &Shared, pauses: u32) -> Job {
     }
 }
 
-fn next_job(shared: &Shared, state: &State) -> Job {
-    if state.stop == Stop::Now || shared.is_poisoned() {
+fn next_job(shared: &SharedEngine, state: &ThreadState) -> Job {
+    if state.stop == StopRequest::Now || shared.is_poisoned() {
         return Job::End;
     }
-    let is_ending = state.stop == Stop::Drained;
+    let is_ending = state.stop == StopRequest::Drained;
     let may_start = has_place(shared) || is_ending;
     match &state.flush {
         // The journal contains the data that this flush would write.
@@ -98,13 +98,13 @@ fn next_job(shared: &Shared, state: &State) -> Job {
 }
 
 /// Whether the number of runs allows one more.
-fn has_place(shared: &Shared) -> bool {
+fn has_place(shared: &SharedEngine) -> bool {
     shared.version().runs.len() < RUNS_MAX
 }
 
 /// Attempts a flush. If there is no space for it, it releases the reserve, once. If there is no
 /// reserve, the flush waits for space.
-fn attempt(shared: &Shared, flush: &Flush) -> Result<(), StoreError> {
+fn attempt(shared: &SharedEngine, flush: &Flush) -> Result<(), StoreError> {
     let _turn = shared.disk_space.flush_turn.lock();
     match run(shared, flush) {
         Err(error) if error.is_full() => {
@@ -122,7 +122,7 @@ fn attempt(shared: &Shared, flush: &Flush) -> Result<(), StoreError> {
 
 /// Checks whether the waiting flush has space now. If no flush waits, checks whether commits have
 /// space.
-fn check_for_space(shared: &Shared, pauses: &mut u32) -> Result<(), StoreError> {
+fn check_for_space(shared: &SharedEngine, pauses: &mut u32) -> Result<(), StoreError> {
     let _turn = shared.disk_space.flush_turn.lock();
     let waiting = shared.state().flush.clone();
     let Some(flush) = waiting else {
@@ -146,7 +146,7 @@ fn check_for_space(shared: &Shared, pauses: &mut u32) -> Result<(), StoreError> 
     Ok(())
 }
 
-fn run(shared: &Shared, flush: &Flush) -> Result<(), StoreError> {
+fn run(shared: &SharedEngine, flush: &Flush) -> Result<(), StoreError> {
     timed(&shared.metrics.flushes, || {
         shared.replace_checkpoint(|run, checkpoint| write(shared, flush, run, checkpoint))
     })?;
@@ -168,7 +168,7 @@ fn run(shared: &Shared, flush: &Flush) -> Result<(), StoreError> {
 
 /// Writes run, checkpoint and the manifest that contains them, and makes them visible.
 fn write(
-    shared: &Shared,
+    shared: &SharedEngine,
     flush: &Flush,
     of_run: u64,
     of_checkpoint: u64,
@@ -198,7 +198,7 @@ fn write(
 
 /// Keeps a flushed segment as space for the next one, or removes it if there is a spare segment
 /// already.
-fn retire_segment(shared: &Shared, segment: u64) -> Result<(), StoreError> {
+fn retire_segment(shared: &SharedEngine, segment: u64) -> Result<(), StoreError> {
     let name = journal::name(segment);
     let bytes = shared.files.open_file(&name)?.len()?;
     let bytes_max = shared.options.segment_bytes_max + shared.options.journal_ahead_bytes;
@@ -217,7 +217,7 @@ fn retire_segment(shared: &Shared, segment: u64) -> Result<(), StoreError> {
     }
 }
 
-fn write_run(shared: &Shared, flush: &Flush, number: u64) -> Result<Option<Run>, StoreError> {
+fn write_run(shared: &SharedEngine, flush: &Flush, number: u64) -> Result<Option<Run>, StoreError> {
     let keys = flush.memtable.read().sorted();
     // The erasure marks of these tenants are in this run or an earlier run.
     let erased = flush.image.committed.erased();

@@ -24,7 +24,7 @@ use super::compaction;
 use super::purge_space::{Cost, stale_runs};
 use crate::StoreError;
 use crate::disk::engine::shared::purge_state::ReadingsPurge;
-use crate::disk::engine::shared::{Background, Shared};
+use crate::disk::engine::shared::{Background, SharedEngine};
 use crate::disk::meters::pointer_writer::scratch_bytes;
 use crate::disk::run::{Run, kinds};
 use headcount_model::{ErasedTenants, Horizon};
@@ -33,7 +33,7 @@ use headcount_model::{ErasedTenants, Horizon};
 const TURN_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// Takes the next step of the purge that is due.
-pub(crate) fn step(shared: &Shared) {
+pub(crate) fn step(shared: &SharedEngine) {
     let (requests, reopening, readings) = {
         let purge = &shared.state().purge;
         (purge.requests, purge.reopening.clone(), purge.readings)
@@ -63,7 +63,7 @@ pub(crate) fn step(shared: &Shared) {
 
 /// Rewrites one run with hidden keys or, if none is left, the runs with the marks of `reopening`.
 /// Returns whether anything was rewritten.
-fn rewrite_next(shared: &Shared, reopening: &ErasedTenants) -> Result<bool, StoreError> {
+fn rewrite_next(shared: &SharedEngine, reopening: &ErasedTenants) -> Result<bool, StoreError> {
     let runs = shared.version().runs.clone();
     let reading_ids = shared.committed.read().reading_ids();
     let stale = stale_runs(&runs, &kinds::marked(&runs)?, reading_ids)?;
@@ -96,7 +96,7 @@ static MERGING: Mutex<()> = Mutex::new(());
 
 /// Merges all runs with readings for the request `due`, unless another store has its turn. It never
 /// takes the reserves, so that posts continue.
-fn merge_readings(shared: &Shared, due: ReadingsPurge) -> Result<(), StoreError> {
+fn merge_readings(shared: &SharedEngine, due: ReadingsPurge) -> Result<(), StoreError> {
     // Read before the runs, so that they have all lines before this horizon.
     let horizon = shared.manifest.lock().horizon;
     let mut runs = shared.version().runs.clone();
@@ -142,7 +142,7 @@ fn merge_readings(shared: &Shared, due: ReadingsPurge) -> Result<(), StoreError>
 
 /// Rewrites `runs`, which is the first of the remaining `steps`.
 fn rewrite(
-    shared: &Shared,
+    shared: &SharedEngine,
     runs: &[Arc<Run>],
     steps: &[Cost],
     reopened: &ErasedTenants,

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use crate::StoreError;
 use crate::disk::FLUSH_BYTES;
-use crate::disk::engine::shared::Shared;
+use crate::disk::engine::shared::SharedEngine;
 use crate::disk::meters::pointer_writer::scratch_bytes;
 use crate::disk::run::Run;
 use crate::disk::run::block::BLOCK_BYTES;
@@ -86,7 +86,7 @@ fn lacking_bytes(free: u64, steps: &[Cost]) -> u64 {
     lacking
 }
 
-impl Shared {
+impl SharedEngine {
     /// Runs `work`, the first of `steps`, using the reserves if the free space is too small. The
     /// store is then marked full, so that no commit takes the released space.
     pub(crate) fn in_purge_space(

@@ -15,12 +15,12 @@ use std::time::{Duration, Instant};
 use crate::StoreError;
 use crate::disk::engine::shared::recovered::Recovered;
 use crate::disk::files::manifest::RunEntry;
-use crate::disk::ledger::derive::Facts;
+use crate::disk::ledger::derive::LedgerKeys;
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::run::filters::RunFilter;
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run};
-use crate::disk::sorter::{RECORD_BYTES, Scratch, Sorter};
+use crate::disk::sorter::{HashSorter, RECORD_BYTES, Scratch};
 use crate::disk::{DiskOptions, FLUSH_BYTES, RUN_KEY_BYTES_MAX};
 use crate::fs::dir_lock::DirLock;
 use crate::fs::vfs::Files;
@@ -127,12 +127,12 @@ fn write_run(
         }
     };
     let views = Vec::from_iter(store.version.memtables().map(MemtableView::of));
-    let facts = Facts {
+    let facts = LedgerKeys {
         sources: &|| store.version.sources(&views),
         erased: store.committed.erased(),
         progress: &progress,
     };
-    let mut sorter = Sorter::new(
+    let mut sorter = HashSorter::new(
         Scratch::new(Arc::clone(files), 0),
         options.memtable_keys_max(),
     );

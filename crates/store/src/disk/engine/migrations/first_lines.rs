@@ -14,14 +14,14 @@ use std::time::Instant;
 
 use super::first_ledger::{PROGRESS_EVERY, no_space};
 use crate::StoreError;
-use crate::disk::chunk::record::{Change, Record};
+use crate::disk::chunk::record::{ReadingRecord, RecordChange};
 use crate::disk::engine::ingest_keys::copy;
 use crate::disk::engine::shared::recovered::Recovered;
 use crate::disk::files::manifest::{Manifest, RunEntry};
 use crate::disk::meters::spill::{Spill, SpillConfig};
 use crate::disk::run::block::BLOCK_BYTES;
 use crate::disk::run::filters::RunFilter;
-use crate::disk::run::merge_iter::{MergeIter, Source};
+use crate::disk::run::merge_iter::{KeySource, MergeIter};
 use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::is_of_readings;
 use crate::disk::run::writer::RunWriter;
@@ -181,7 +181,7 @@ fn derive_lines(config: &SpillConfig<'_>, store: &Recovered) -> Result<(Spill, b
             has_provisional = has_provisional || found.record.has_provisional();
             let id = (found.tenant, found.hash);
             let horizon = store.committed.horizon();
-            let change = Change::new(id, Record::default(), found.record, horizon);
+            let change = RecordChange::new(id, ReadingRecord::default(), found.record, horizon);
             spill.memory.apply(&change);
         }
         spill.flush_if_full(config)?;
@@ -196,7 +196,7 @@ fn derive_lines(config: &SpillConfig<'_>, store: &Recovered) -> Result<(Spill, b
 
 fn copy_without_readings(run: &Arc<Run>, output: &mut RunWriter) -> Result<(), StoreError> {
     copy(
-        &mut MergeIter::new(vec![Source::run(Arc::clone(run))])?,
+        &mut MergeIter::new(vec![KeySource::run(Arc::clone(run))])?,
         output,
     )?;
     let mut rows = RowMerge::from(&[], std::slice::from_ref(run), &[])?;

@@ -14,12 +14,12 @@ use std::sync::{Arc, Weak};
 use crate::disk::DiskOptions;
 use crate::disk::engine::ingest_keys::IngestKeys;
 use crate::disk::engine::shared::recovered::Recovered;
-use crate::disk::engine::shared::{Background, Shared};
+use crate::disk::engine::shared::{Background, SharedEngine};
 use crate::disk::files::file_kind::last_segment;
 use crate::disk::files::journal::{self, Journal, SegmentReader};
 use crate::disk::files::manifest::{Manifest, RunEntry};
 use crate::disk::legacy::LegacyState;
-use crate::disk::legacy::checkpoint::Names;
+use crate::disk::legacy::checkpoint::NumberedNames;
 use crate::disk::legacy::run::LegacyRun;
 use crate::disk::run::filters::Filters;
 use crate::disk::run::merge_iter::KEYS_AT_ONCE;
@@ -28,12 +28,12 @@ use crate::disk::run::{Run, name as run_name};
 use crate::fs::dir_lock::DirLock;
 use crate::fs::vfs::Files;
 use crate::state::checkpoint::Image;
-use crate::util::bytes::Format;
+use crate::util::bytes::FileSignature;
 use crate::{CommittedState, StoreError, TenantNumber};
 use headcount_model::ItemHash;
 
 /// The format of journal segments: the numbers of tenants are those of the store.
-const SEGMENT: Format = Format {
+const SEGMENT: FileSignature = FileSignature {
     version: 1,
     ..journal::FORMAT
 };
@@ -94,7 +94,7 @@ fn write(
     let empty = Recovered::without_journal(manifest, committed, Vec::new(), filters);
     let files = Arc::clone(files);
     let hold = Weak::clone(hold);
-    let shared = Shared::new(files, hold, *options, empty, Background::Threads)?;
+    let shared = SharedEngine::new(files, hold, *options, empty, Background::Threads)?;
     let mut ingest = IngestKeys::default();
     let converted = convert(&shared, former, &store, &mut ingest);
     ingest.forget(&shared);
@@ -144,23 +144,23 @@ fn read_journal(
 
 /// Writes everything as one run and a checkpoint, then the manifest.
 fn convert(
-    shared: &Shared,
+    shared: &SharedEngine,
     former: &Manifest,
     store: &LegacyState,
     ingest: &mut IngestKeys,
 ) -> Result<(), StoreError> {
     let files = &*shared.files;
-    let mut push = |names: &mut Names<'_>, number: TenantNumber, hashes: &[ItemHash]| {
+    let mut push = |names: &mut NumberedNames<'_>, number: TenantNumber, hashes: &[ItemHash]| {
         let group = names.get(number)?;
         let group = group.ok_or_else(|| damaged(files, "a key has no tenant"))?;
         ingest.push_absent(shared, group, hashes)
     };
     for entry in &former.runs {
-        let mut names = Names::open(files, former, store)?;
+        let mut names = NumberedNames::open(files, former, store)?;
         let run = LegacyRun::open(files, entry)?;
         run.read(&mut |number, hashes| push(&mut names, number, hashes))?;
     }
-    let mut names = Names::open(files, former, store)?;
+    let mut names = NumberedNames::open(files, former, store)?;
     for key in &store.keys {
         push(&mut names, key.tenant(), &[key.hash()])?;
     }
@@ -189,7 +189,7 @@ fn convert(
 
 /// Writes all keys as the run `number`.
 fn write_run(
-    shared: &Shared,
+    shared: &SharedEngine,
     ingest: &mut IngestKeys,
     number: u64,
 ) -> Result<(Run, CommittedState), StoreError> {

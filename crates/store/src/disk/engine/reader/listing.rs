@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::disk::engine::shared::Version;
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::run::counts::TenantsIter;
-use crate::{CommittedState, GroupCount, StoreError, TenantCount};
+use crate::{CommittedState, GroupCount, StoreError, StoredCount};
 use headcount_model::{ErasedTenants, GroupKind, GroupName, TenantName, TenantRange};
 
 /// The minimum number of groups per read if some may be filtered out. Each read costs a pass over
@@ -42,7 +42,7 @@ impl ListedCommit {
     }
 
     /// The tenants of `range` that have items or readings.
-    pub(crate) fn list(&self, range: &TenantRange) -> Result<Vec<TenantCount>, StoreError> {
+    pub(crate) fn list(&self, range: &TenantRange) -> Result<Vec<StoredCount>, StoreError> {
         let mut listed = self.with_items(range)?;
         if self.has_readings {
             let zeros = |tenant| (tenant, 0);
@@ -81,7 +81,7 @@ impl ListedCommit {
         Ok(listed)
     }
 
-    fn with_items(&self, range: &TenantRange) -> Result<Vec<TenantCount>, StoreError> {
+    fn with_items(&self, range: &TenantRange) -> Result<Vec<StoredCount>, StoreError> {
         let mut listed = Vec::new();
         let mut rest = range.clone();
         while listed.len() < range.limit {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::StoreError;
-use crate::disk::engine::shared::{Background, Shared, Version};
+use crate::disk::engine::shared::{Background, SharedEngine, Version};
 use crate::disk::meters::answer::Begun;
 use crate::disk::meters::page::THREADS_MAX;
 use crate::usage::{MayContinue, Scan};
@@ -17,7 +17,7 @@ use headcount_model::MeterAnswer;
 /// Tests reach both paths.
 const SHORT_ROWS_MAX: u64 = if cfg!(test) { 4_000 } else { 2_000_000 };
 
-impl Shared {
+impl SharedEngine {
     /// Answers a query that reads few rows or may continue; otherwise returns a long scan.
     pub(super) fn answer(
         self: Arc<Self>,

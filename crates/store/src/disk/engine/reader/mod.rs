@@ -17,7 +17,7 @@ use parking_lot::RwLockReadGuard;
 use self::listing::ListedCommit;
 use self::usage::ScannedCommit;
 use super::recovery::recover_for_reading;
-use super::shared::{Background, Shared, Version};
+use super::shared::{Background, SharedEngine, Version};
 use crate::data_dir::ReadOnlyDir;
 use crate::disk::DiskOptions;
 use crate::disk::ledger::totals::NewIds;
@@ -27,24 +27,24 @@ use crate::disk::memtable::view::MemtableView;
 use crate::disk::meters::answer::Begun;
 use crate::disk::run::counts::{LoadedBlock, TenantsIter};
 use crate::disk::run::lookup::{AskedTenant, Lookups};
-use crate::disk::run::merge_iter::{MergeIter, Source};
+use crate::disk::run::merge_iter::{KeySource, MergeIter};
 use crate::disk::scan::plan::Sizes;
 use crate::state::tenants::TenantsCopy;
 use crate::usage::{MayContinue, Scan, UsageOf};
 use crate::{
     AllCounts, CommittedState, Key, PendingRead, Snapshot, StoreError, StoreReader, StoreStats,
-    TenantCount, TenantNumber,
+    StoredCount, TenantNumber,
 };
 use headcount_model::{
-    AskedItems, FoundItems, GroupName, Growth, Horizon, ItemHash, Measure, MeterAnswer,
-    MeterQuestion, PurgeProgress, TenantItems, TenantName, TenantRange, Usage, UsageKind,
+    AskedItems, FoundItems, GroupName, Growth, Horizon, ItemHash, MeterAnswer, MeterQuestion,
+    PurgeProgress, TenantItems, TenantName, TenantRange, Usage, UsageKind, UsageMeasure,
 };
 use headcount_replication::KeptGeneration;
 
 /// A reader of a [`DiskStore`](crate::disk::DiskStore).
 #[derive(Clone)]
 pub struct DiskReader {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedEngine>,
 }
 
 impl DiskReader {
@@ -75,7 +75,8 @@ impl DiskReader {
         let files = dir.files();
         dir.identity().check_store(&*files)?;
         let recovered = recover_for_reading(&files, &options)?;
-        let mut shared = Shared::new(files, Weak::new(), options, recovered, Background::Threads)?;
+        let mut shared =
+            SharedEngine::new(files, Weak::new(), options, recovered, Background::Threads)?;
         shared.is_read_only = true;
         Ok(Self {
             shared: Arc::new(shared),
@@ -180,7 +181,7 @@ impl StoreReader for DiskReader {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         range: &TenantRange,
-    ) -> PendingRead<Vec<TenantCount>> {
+    ) -> PendingRead<Vec<StoredCount>> {
         let commit = ListedCommit::of(committed, self.shared.version());
         let range = range.clone();
         self.read(commit.is_slow(), move |_| commit.list(&range))
@@ -193,11 +194,13 @@ impl StoreReader for DiskReader {
     ) -> PendingRead<Scan> {
         let asked = asked.clone();
         match asked.measure {
-            Measure::New => self.new_ids(committed, asked).map(Scan::Done),
-            Measure::Distinct if asked.shape == UsageKind::Cohorts && self.shared.lacks_ledger => {
+            UsageMeasure::New => self.new_ids(committed, asked).map(Scan::Done),
+            UsageMeasure::Distinct
+                if asked.shape == UsageKind::Cohorts && self.shared.lacks_ledger =>
+            {
                 self.lacks_ledger()
             }
-            Measure::Distinct => {
+            UsageMeasure::Distinct => {
                 let commit = ScannedCommit::of(&self.shared, committed);
                 self.read(true, move |_| commit.begin(asked, Sizes::default()))
             }
@@ -249,8 +252,8 @@ impl StoreReader for DiskReader {
         let memtable = sort_keys(tenants.names(), &view.keys());
         let frozen = version.frozen.as_ref().map(|frozen| frozen.read().sorted());
         let in_memory = [Some(memtable), frozen].into_iter().flatten();
-        let mut sources: Vec<Source> = in_memory.map(Source::memory).collect();
-        sources.extend(version.runs.iter().cloned().map(Source::run));
+        let mut sources: Vec<KeySource> = in_memory.map(KeySource::memory).collect();
+        sources.extend(version.runs.iter().cloned().map(KeySource::run));
         let merged =
             MergeIter::new(sources).inspect_err(|error| self.shared.fail(error.clone()))?;
         let shared = Arc::clone(&self.shared);
@@ -456,7 +459,7 @@ impl DiskReader {
     fn read_older<T: Send + 'static>(
         &self,
         version: Arc<Version>,
-        read: impl FnOnce(&Shared, &Version) -> Result<T, StoreError> + Send + 'static,
+        read: impl FnOnce(&SharedEngine, &Version) -> Result<T, StoreError> + Send + 'static,
     ) -> PendingRead<T> {
         self.read(!version.runs.is_empty(), move |shared| {
             read(shared, &version)
@@ -467,7 +470,7 @@ impl DiskReader {
     fn read<T: Send + 'static>(
         &self,
         is_slow: bool,
-        read: impl FnOnce(&Shared) -> Result<T, StoreError> + Send + 'static,
+        read: impl FnOnce(&SharedEngine) -> Result<T, StoreError> + Send + 'static,
     ) -> PendingRead<T> {
         // Another thread would make a simulation depend on its timing.
         let is_later = is_slow && self.shared.background == Background::Threads;
@@ -514,7 +517,7 @@ impl Version {
 struct SnapshotKeys {
     merged: Option<MergeIter>,
     hashes: Vec<ItemHash>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedEngine>,
 }
 
 impl SnapshotKeys {

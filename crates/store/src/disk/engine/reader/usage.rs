@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use crate::disk::engine::shared::{Background, Shared, Version};
+use crate::disk::engine::shared::{Background, SharedEngine, Version};
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::scan::look_up::look_up;
 use crate::disk::scan::plan::THREADS_MAX;
-use crate::disk::scan::plan::{Plan, ScanSource, Sizes};
+use crate::disk::scan::plan::{ScanPlan, ScanSource, Sizes};
 use crate::usage::{Scan, UsageOf};
 use crate::util::threads::PROCESSORS;
 use crate::{CommittedState, StoreError};
@@ -21,7 +21,7 @@ const SHORT_SIGHTINGS_MAX: u64 = 1 << 16;
 
 /// The keys of one commit.
 pub(crate) struct ScannedCommit {
-    shared: Arc<Shared>,
+    shared: Arc<SharedEngine>,
     version: Arc<Version>,
     memtables: Vec<MemtableView>,
     erased: Arc<ErasedTenants>,
@@ -30,7 +30,7 @@ pub(crate) struct ScannedCommit {
 
 impl ScannedCommit {
     /// Captures the last commit. The committed state must be locked.
-    pub(crate) fn of(shared: &Arc<Shared>, committed: &CommittedState) -> Self {
+    pub(crate) fn of(shared: &Arc<SharedEngine>, committed: &CommittedState) -> Self {
         let version = shared.version();
         Self {
             shared: Arc::clone(shared),
@@ -70,7 +70,7 @@ impl ScannedCommit {
             erased: &self.erased,
             reopenings: self.reopenings,
         };
-        let plan = Plan::new(asked, source, &shared.usage_cache, sizes, shared.scratch())?;
+        let plan = ScanPlan::new(asked, source, &shared.usage_cache, sizes, shared.scratch())?;
         let sightings = plan.sightings();
         // Another thread would make a simulation depend on its timing.
         let is_long = sightings > SHORT_SIGHTINGS_MAX && shared.background == Background::Threads;

@@ -25,7 +25,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::Shared;
+use super::SharedEngine;
 use crate::StoreError;
 use crate::disk::files::file_kind::RESERVE_FAMILY;
 use crate::disk::sorter::Scratch;
@@ -49,7 +49,7 @@ fn trial_name() -> String {
     format!("{RESERVE_FAMILY}trial{TEMPORARY}")
 }
 
-impl Shared {
+impl SharedEngine {
     /// Whether the store is full.
     pub(crate) fn is_full(&self) -> bool {
         self.disk_space.is_full.load(Ordering::Acquire)

@@ -9,7 +9,7 @@
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 
-use super::Shared;
+use super::SharedEngine;
 use crate::StoreError;
 use crate::disk::files::file_kind::RESERVE_FAMILY;
 use crate::fs::vfs::TEMPORARY;
@@ -21,7 +21,7 @@ fn name() -> String {
     format!("{RESERVE_FAMILY}last{TEMPORARY}")
 }
 
-impl Shared {
+impl SharedEngine {
     /// Runs `work`. If it runs out of disk space, retries it with the last reserve released.
     pub(crate) fn or_in_last_reserve<T>(
         &self,

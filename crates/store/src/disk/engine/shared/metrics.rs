@@ -9,7 +9,7 @@ use headcount_telemetry as telemetry;
 use metrics::Histogram;
 
 /// The handles; see the module.
-pub(crate) struct Metrics {
+pub(crate) struct StoreMetrics {
     /// Lookups of an insert's keys in the runs.
     pub(crate) lookups: Histogram,
     pub(crate) flushes: Histogram,
@@ -18,7 +18,7 @@ pub(crate) struct Metrics {
     pub(crate) stalls: Histogram,
 }
 
-impl Metrics {
+impl StoreMetrics {
     pub(crate) fn new() -> Self {
         Self {
             lookups: metrics::histogram!(telemetry::STORE_LOOKUP_SECONDS),

@@ -23,7 +23,7 @@ use std::time::Instant;
 use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 
 use self::count_cache::CountCache;
-use self::metrics::Metrics;
+use self::metrics::StoreMetrics;
 use self::purge_state::Purge;
 use self::recovered::Recovered;
 use crate::disk::DiskOptions;
@@ -57,7 +57,7 @@ pub(crate) enum Background {
 
 /// Whether and how the background threads must end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub(crate) enum StopRequest {
     /// Continue.
     No,
     /// End after the waiting flush.
@@ -67,7 +67,7 @@ pub(crate) enum Stop {
 }
 
 /// The state that the threads coordinate with.
-pub(crate) struct State {
+pub(crate) struct ThreadState {
     pub(crate) flush: Option<Arc<Flush>>,
     /// Whether the thread of compactions compacts, or reads filters before that.
     pub(crate) compacting: bool,
@@ -75,7 +75,7 @@ pub(crate) struct State {
     pub(crate) compaction_waits: bool,
     /// Whether the flush waits for space. No thread may wait for the flush then.
     pub(crate) flush_waits: bool,
-    pub(crate) stop: Stop,
+    pub(crate) stop: StopRequest,
     pub(crate) purge: Purge,
     /// Why the store is poisoned, until the writer has received the error.
     error: Option<StoreError>,
@@ -105,7 +105,7 @@ pub(crate) struct LastReserve {
 }
 
 /// See the module documentation.
-pub(crate) struct Shared {
+pub(crate) struct SharedEngine {
     pub(crate) files: Arc<dyn Files>,
     /// The lock on the data directory, for as long as the store lives. Empty if no other process
     /// can use the directory, or nothing is written.
@@ -131,9 +131,9 @@ pub(crate) struct Shared {
     /// The content of the file `GENERATION`.
     pub(crate) generation: Mutex<Option<KeptGeneration>>,
     pub(crate) growth: Mutex<GrowthSample>,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: StoreMetrics,
     next_number: AtomicU64,
-    state: Mutex<State>,
+    state: Mutex<ThreadState>,
     changed: Condvar,
     poisoned: AtomicBool,
     stopping: AtomicBool,
@@ -158,7 +158,7 @@ pub(crate) struct Shared {
     pub(crate) conflicts: AtomicU64,
 }
 
-impl Shared {
+impl SharedEngine {
     pub(crate) fn new(
         files: Arc<dyn Files>,
         hold: Weak<DirLock>,
@@ -197,14 +197,14 @@ impl Shared {
             manifest: Mutex::new(manifest),
             generation: Mutex::new(generation::read(&*files)?),
             growth: Mutex::new(GrowthSample::new(Instant::now())),
-            metrics: Metrics::new(),
+            metrics: StoreMetrics::new(),
             files,
-            state: Mutex::new(State {
+            state: Mutex::new(ThreadState {
                 flush: recovered.flush.map(Arc::new),
                 compacting: has_unloaded,
                 compaction_waits: false,
                 flush_waits: false,
-                stop: Stop::No,
+                stop: StopRequest::No,
                 purge: Purge::default(),
                 error: None,
             }),
@@ -304,12 +304,12 @@ impl Shared {
         Ok(self.next_number.fetch_add(1, Ordering::Relaxed))
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, ThreadState> {
         self.state.lock()
     }
 
     /// Waits until the state may have changed.
-    pub(crate) fn wait(&self, state: &mut MutexGuard<'_, State>) {
+    pub(crate) fn wait(&self, state: &mut MutexGuard<'_, ThreadState>) {
         match self.background {
             Background::Threads => self.changed.wait(state),
             #[cfg(any(test, feature = "test-util"))]
@@ -321,7 +321,11 @@ impl Shared {
 
     /// Waits until the state may have changed, or until `deadline`. Returns whether the deadline
     /// has passed.
-    pub(crate) fn wait_until(&self, state: &mut MutexGuard<'_, State>, deadline: Instant) -> bool {
+    pub(crate) fn wait_until(
+        &self,
+        state: &mut MutexGuard<'_, ThreadState>,
+        deadline: Instant,
+    ) -> bool {
         self.changed.wait_until(state, deadline).timed_out()
     }
 
@@ -331,7 +335,7 @@ impl Shared {
     }
 
     /// Makes the threads stop.
-    pub(crate) fn stop(&self, stop: Stop) {
+    pub(crate) fn stop(&self, stop: StopRequest) {
         self.state().stop = stop;
         self.stopping.store(true, Ordering::Release);
         self.notify();

@@ -6,7 +6,7 @@ use crate::StoreError;
 use headcount_model::{ErasedTenants, PurgeProgress};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum PurgeStage {
     #[default]
     Idle,
     Rewriting,
@@ -27,7 +27,7 @@ pub(crate) enum ReadingsPurge {
 /// The state of the purge of a store.
 #[derive(Debug, Default)]
 pub(crate) struct Purge {
-    pub(crate) stage: Stage,
+    pub(crate) stage: PurgeStage,
     /// The number of requests so far. A step cannot complete a request made after the step began.
     pub(crate) requests: u64,
     /// The tenants whose erasure marks are dropped too.
@@ -46,14 +46,14 @@ pub(crate) struct Purge {
 
 impl Purge {
     pub(crate) fn is_due(&self) -> bool {
-        self.stage == Stage::Rewriting && !self.awaits_ingest && !self.awaits_readers
+        self.stage == PurgeStage::Rewriting && !self.awaits_ingest && !self.awaits_readers
     }
 
     /// Notes that no replaced file is left.
     pub(crate) fn note_removed(&mut self) {
         self.awaits_readers = false;
-        if self.stage == Stage::Removing {
-            self.stage = Stage::Idle;
+        if self.stage == PurgeStage::Removing {
+            self.stage = PurgeStage::Idle;
         }
     }
 
@@ -63,7 +63,7 @@ impl Purge {
             return PurgeProgress::failed("no purge has run since its start".to_owned());
         }
         PurgeProgress {
-            running: self.stage != Stage::Idle,
+            running: self.stage != PurgeStage::Idle,
             keys_left: self.keys_left,
             problem: self.problem.clone(),
             lacks_space: self.problem.is_some() && self.lacks_space,
@@ -73,7 +73,7 @@ impl Purge {
 
     pub(crate) fn end(&mut self, error: Option<&StoreError>) {
         *self = Self {
-            stage: Stage::Removing,
+            stage: PurgeStage::Removing,
             requests: self.requests,
             readings: match self.readings {
                 ReadingsPurge::Due(_) => ReadingsPurge::Absent,

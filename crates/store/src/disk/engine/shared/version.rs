@@ -11,7 +11,7 @@ use crate::disk::memtable::view::MemtableView;
 use crate::disk::memtable::{Memtable, SharedMemtable};
 use crate::disk::meters::records::Records;
 use crate::disk::run::Run;
-use crate::disk::run::merge_iter::Source;
+use crate::disk::run::merge_iter::KeySource;
 use crate::state::checkpoint::Image;
 use headcount_model::ErasedTenants;
 
@@ -43,10 +43,10 @@ impl Version {
     }
 
     /// Merge sources for this version's runs and for the given `views` of its memtables.
-    pub(crate) fn sources(&self, views: &[MemtableView]) -> Vec<Source> {
-        let in_memory = views.iter().map(|view| Source::memory(view.sorted()));
+    pub(crate) fn sources(&self, views: &[MemtableView]) -> Vec<KeySource> {
+        let in_memory = views.iter().map(|view| KeySource::memory(view.sorted()));
         in_memory
-            .chain(self.runs.iter().cloned().map(Source::run))
+            .chain(self.runs.iter().cloned().map(KeySource::run))
             .collect()
     }
 

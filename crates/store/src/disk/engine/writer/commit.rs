@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 
 use super::DiskStore;
 use crate::disk::engine::shared::last_reserve::PAGE_BYTES;
-use crate::disk::engine::shared::{Flush, Stop};
+use crate::disk::engine::shared::{Flush, StopRequest};
 use crate::disk::files::journal::Journal;
 use crate::disk::files::manifest::Manifest;
 use crate::disk::memtable::Memtable;
@@ -283,7 +283,7 @@ impl DiskStore {
             }
             tracing::warn!(%error, "no room for last flush; the next start replays the journal");
         }
-        self.join(Stop::Drained);
+        self.join(StopRequest::Drained);
         self.shared.check()
     }
 }

@@ -10,13 +10,13 @@ use std::sync::atomic::Ordering;
 
 use super::DiskStore;
 use crate::disk::engine::ingest_keys::{IngestKeys, KeyBuffer};
-use crate::disk::engine::shared::Shared;
-use crate::disk::ledger::derive::Facts;
+use crate::disk::engine::shared::SharedEngine;
+use crate::disk::ledger::derive::LedgerKeys;
 use crate::disk::run::filters::RunFilter;
 use crate::disk::run::merge_iter::KEYS_AT_ONCE;
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{Run, kinds};
-use crate::disk::sorter::Sorter;
+use crate::disk::sorter::HashSorter;
 use crate::state::checkpoint::Image;
 use crate::{CommittedState, Key, StoreError};
 use headcount_model::{GroupKind, GroupName, ItemHash, TenantName};
@@ -250,12 +250,12 @@ impl DiskStore {
             None if readings.is_empty() => return Ok(None),
             None => RunWriter::create(Arc::clone(&self.shared.files), number, RunFilter::new(0))?,
         };
-        let facts = Facts {
+        let facts = LedgerKeys {
             sources: &|| ingest.sources(),
             erased: committed.erased(),
             progress: &|_| {},
         };
-        let mut sorter = Sorter::new(
+        let mut sorter = HashSorter::new(
             self.shared.scratch(),
             self.shared.options.memtable_keys_max(),
         );
@@ -321,7 +321,7 @@ impl DiskStore {
 }
 
 /// Waits until no name is being reopened. No ingest may be open.
-fn wait_for_reopening(shared: &Shared) {
+fn wait_for_reopening(shared: &SharedEngine) {
     let mut state = shared.state();
     while !state.purge.reopening.is_empty() && !shared.is_poisoned() {
         shared.wait(&mut state);

@@ -18,7 +18,7 @@ use std::thread::{self, JoinHandle};
 use super::background::{compaction, compaction_thread, flush};
 use super::ingest_keys::IngestKeys;
 use super::recovery::recover;
-use super::shared::{Background, Shared, Stop};
+use super::shared::{Background, SharedEngine, StopRequest};
 use crate::data_dir::DataDir;
 use crate::disk::files::discard;
 use crate::disk::files::generation;
@@ -34,11 +34,13 @@ use headcount_model::{
     ErasedTenants, GroupKind, GroupName, ItemHash, Miss, NewBits, TenantItems, TenantName,
     item_count,
 };
-use headcount_replication::{BatchId, Epoch, EpochPosition, KeptGeneration, Position, Verdict};
+use headcount_replication::{
+    BatchId, BatchVerdict, Epoch, EpochPosition, KeptGeneration, Position,
+};
 use headcount_runtime::supervisor::Task;
 
 /// A thread of a store, and what it does.
-type BackgroundThread = (Task, fn(&Shared));
+type BackgroundThread = (Task, fn(&SharedEngine));
 
 /// The threads of a store.
 pub(crate) const BACKGROUND: [BackgroundThread; 2] = [
@@ -48,7 +50,7 @@ pub(crate) const BACKGROUND: [BackgroundThread; 2] = [
 
 /// A [`Store`] on disk. See the [module documentation](crate::disk).
 pub struct DiskStore {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedEngine>,
     pub(crate) journal: Journal,
     /// The number of the last commit.
     pub(crate) commit: u64,
@@ -122,7 +124,7 @@ impl DiskStore {
     ) -> Result<Self, StoreError> {
         let hold = dir.as_ref().map(DataDir::hold).unwrap_or_default();
         let (recovered, journal, commit) = recover(&files, &hold, &options)?;
-        let shared = Shared::new(files, hold, options, recovered, background)?;
+        let shared = SharedEngine::new(files, hold, options, recovered, background)?;
         let journal_bytes = &shared.journal_bytes;
         journal_bytes.store(journal.disk_bytes(), Ordering::Relaxed);
         shared.commit.store(commit, Ordering::Release);
@@ -187,7 +189,7 @@ impl DiskStore {
         self.shared.rewritten_keys.load(Ordering::Relaxed)
     }
 
-    fn start_thread(&mut self, task: Task, work: fn(&Shared)) -> Result<(), StoreError> {
+    fn start_thread(&mut self, task: Task, work: fn(&SharedEngine)) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
         #[expect(
             clippy::disallowed_methods,
@@ -224,7 +226,7 @@ impl DiskStore {
         committed.position().get(epoch).map(Cow::into_owned)
     }
 
-    pub(crate) fn join(&mut self, stop: Stop) {
+    pub(crate) fn join(&mut self, stop: StopRequest) {
         self.shared.stop(stop);
         #[cfg(any(test, feature = "test-util"))]
         if self.shared.background == Background::Waiters {
@@ -275,7 +277,7 @@ impl Store for DiskStore {
         Ok(added)
     }
 
-    fn judge(&self, id: BatchId, checksum: u32) -> Verdict {
+    fn judge(&self, id: BatchId, checksum: u32) -> BatchVerdict {
         match self.staged_position.get(id.epoch) {
             Some(_) => self.staged_position.judge(id, checksum),
             None => self.shared.committed.read().position().judge(id, checksum),
@@ -386,6 +388,6 @@ impl Store for DiskStore {
 
 impl Drop for DiskStore {
     fn drop(&mut self) {
-        self.join(Stop::Now);
+        self.join(StopRequest::Now);
     }
 }

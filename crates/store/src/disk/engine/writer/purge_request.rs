@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use super::DiskStore;
 use crate::StoreError;
-use crate::disk::engine::shared::purge_state::{ReadingsPurge, Stage};
+use crate::disk::engine::shared::purge_state::{PurgeStage, ReadingsPurge};
 use crate::disk::files::journal;
 use headcount_model::TenantName;
 
@@ -41,7 +41,7 @@ impl DiskStore {
             let erased = Arc::clone(self.shared.committed.read().erased());
             let reopen = reopen.filter(|tenant| erased.contains(tenant.as_str()));
             purge.reopening.extend(reopen.cloned());
-            (purge.stage, purge.problem) = (Stage::Rewriting, None);
+            (purge.stage, purge.problem) = (PurgeStage::Rewriting, None);
             purge.requests += 1;
             if with_readings {
                 purge.readings = ReadingsPurge::Due(purge.requests);

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::DiskStore;
-use crate::disk::chunk::record::Record;
-use crate::disk::engine::shared::Shared;
-use crate::disk::meters::facts::Facts;
+use crate::disk::chunk::record::ReadingRecord;
+use crate::disk::engine::shared::SharedEngine;
+use crate::disk::meters::facts::IdFacts;
 use crate::disk::meters::lookup::RecordLookup;
-use crate::disk::meters::staged::Outcome;
+use crate::disk::meters::staged::StagingOutcome;
 use crate::{Key, StoreError};
 use headcount_model::{GroupName, Miss, TenantItems, TenantName};
 use headcount_telemetry as telemetry;
@@ -24,13 +24,13 @@ impl DiskStore {
         let kept = groups
             .iter()
             .filter(|group| !self.staged.drops(erased, &group.tenant));
-        let facts = Facts::new(
+        let facts = IdFacts::new(
             kept.flat_map(|group| group.hashes.iter().map(|hash| (&group.tenant, *hash))),
         );
         let version = self.shared.version();
-        let mut outcome = Outcome {
+        let mut outcome = StagingOutcome {
             horizon: (self.staged.horizon()).max(self.shared.committed.read().horizon()),
-            ..Outcome::default()
+            ..StagingOutcome::default()
         };
         let mut lookup = RecordLookup::new(&version.runs);
         let horizon = outcome.horizon;
@@ -49,7 +49,7 @@ impl DiskStore {
                     let key = number.map(|number| Key::new(number, &facts.hash));
                     let look_up = || {
                         if key.is_some_and(|key| self.staged_keys.contains(&key)) {
-                            Ok(Record::default())
+                            Ok(ReadingRecord::default())
                         } else {
                             facts.look_up(&mut lookup, memtables, horizon)
                         }
@@ -79,7 +79,7 @@ impl DiskStore {
     }
 }
 
-impl Shared {
+impl SharedEngine {
     fn note_conflicts(&self, conflicts: &[&TenantName]) {
         let (Some(tenant), count) = (conflicts.first(), conflicts.len() as u64) else {
             return;

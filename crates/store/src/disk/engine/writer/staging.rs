@@ -8,7 +8,7 @@ use super::DiskStore;
 use crate::disk::engine::shared::metrics::timed;
 use crate::disk::memtable::Memtable;
 use crate::disk::run::lookup::AskedTenant;
-use crate::state::tenants::Tenants;
+use crate::state::tenants::TenantTable;
 use crate::{Key, StoreError, TenantNumber};
 use headcount_model::{NewBits, TenantItems, only_erases};
 use headcount_telemetry as telemetry;
@@ -83,7 +83,7 @@ impl DiskStore {
     /// ones.
     fn number(
         &mut self,
-        committed: &Tenants,
+        committed: &TenantTable,
         tenants: &[AskedTenant<'_>],
         keys: &mut [Key],
     ) -> Result<(), StoreError> {

@@ -30,7 +30,7 @@ impl World {
     /// random frees space, which the store must detect.
     pub(super) fn expect_rolled_back(&mut self, store: &mut DiskStore) {
         let next = batch(self.committed.commits + 1);
-        assert_eq!(store.judge(next, 0), Verdict::New);
+        assert_eq!(store.judge(next, 0), BatchVerdict::New);
         {
             let reader = store.reader();
             let committed = reader.committed();
@@ -81,12 +81,12 @@ fn operations_of(seed: u64) -> u64 {
 }
 
 /// Returns one of the two kinds of a full disk, with little or no space left.
-fn some_fullness(seed: u64) -> Fault {
+fn some_fullness(seed: u64) -> DiskFault {
     let mut random = Random(seed);
     let bytes = random.below(3) * random.below(750);
     match random.below(2) {
-        0 => Fault::Full(bytes),
-        _ => Fault::FullCopying(bytes),
+        0 => DiskFault::Full(bytes),
+        _ => DiskFault::FullCopying(bytes),
     }
 }
 
@@ -103,7 +103,7 @@ fn a_crash_after_a_commit_without_room_does_not_bring_it_back() {
         let crash_at = at + 1 + Random(at).below(60);
         let mut world = World::new(3);
         let full = (some_fullness(at), at);
-        let crash = (Fault::Crash, crash_at);
+        let crash = (DiskFault::Crash, crash_at);
         world.top.inject_both(Some(full), Some(crash));
         world.live(40);
         world.random = Random(at);

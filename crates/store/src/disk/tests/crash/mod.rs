@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use crate::disk::sim_disk::{Fault, Random, SimFiles};
+use crate::disk::sim_disk::{DiskFault, Random, SimFiles};
 use crate::disk::{DiskOptions, DiskStore};
 use crate::fs::vfs::enter_or_make;
 use crate::verify::recount;
 use crate::{Store, StoreError, StoreReader};
 use headcount_model::{ItemHash, TenantItems, TenantName};
-use headcount_replication::{BatchId, Epoch, Generation, KeptGeneration, Position, Verdict};
+use headcount_replication::{BatchId, BatchVerdict, Epoch, Generation, KeptGeneration, Position};
 
 /// Memtables of 14 keys, so that a short history contains flushes and compactions.
 const OPTIONS: DiskOptions = DiskOptions {
@@ -161,7 +161,7 @@ impl World {
                     Err(_) => return self.expect_poisoned(store),
                 }
             }
-            assert_eq!(store.judge(batch(staged.commits), 0), Verdict::New);
+            assert_eq!(store.judge(batch(staged.commits), 0), BatchVerdict::New);
             store.record(batch(staged.commits), 0);
             match store.commit() {
                 Ok(()) => self.committed = staged,
@@ -323,7 +323,7 @@ fn a_fault_at_every_operation_loses_nothing() {
         "{operations} operations are too few for this test"
     );
     assert!(well.committed.ingests > 1, "too few ingests for this test");
-    for fault in [Fault::Crash, Fault::Error] {
+    for fault in [DiskFault::Crash, DiskFault::Error] {
         for at in 1..=operations {
             lives_through(fault, at);
         }
@@ -331,7 +331,7 @@ fn a_fault_at_every_operation_loses_nothing() {
 }
 
 /// A store encounters `fault` at its operation `at`, is opened again, and then survives a crash.
-fn lives_through(fault: Fault, at: u64) {
+fn lives_through(fault: DiskFault, at: u64) {
     let mut world = World::new(1);
     world.top.inject(Some((fault, at)));
     world.live(40);
@@ -348,7 +348,7 @@ fn state_visible_after_reopening_survives_the_next_crash() {
     well.live(25);
     for at in 1..=well.top.operations() {
         let mut world = World::new(2);
-        world.top.inject(Some((Fault::Error, at)));
+        world.top.inject(Some((DiskFault::Error, at)));
         world.live(25);
         world.top.inject(None);
         // Only the process has ended, not the machine: unsynced writes and names are still visible.
@@ -371,8 +371,8 @@ proptest! {
     ) {
         let mut world = World::new(seed);
         for (kind, bytes, at) in faults {
-            let full = [Fault::Full(bytes), Fault::FullCopying(bytes)];
-            let fault = [Fault::Crash, Fault::Error, full[0], full[1]][kind];
+            let full = [DiskFault::Full(bytes), DiskFault::FullCopying(bytes)];
+            let fault = [DiskFault::Crash, DiskFault::Error, full[0], full[1]][kind];
             world.top.inject(Some((fault, at)));
             world.live(25);
             world.restart();

@@ -7,7 +7,7 @@ use super::purge::{GONE, ITS_IDS, assert_purged, is_running, traces};
 use super::*;
 use crate::StoreError;
 use crate::data_dir::{DataDir, ExpectedOwner};
-use crate::disk::sim_disk::{Fault, Random};
+use crate::disk::sim_disk::{DiskFault, Random};
 use crate::disk::{BackupDir, BackupSummary};
 use crate::fs::vfs::Files;
 
@@ -261,7 +261,7 @@ fn a_fault_at_every_operation_of_the_way_out_loses_nothing() {
         let operations = interrupted(make(), None);
         assert!(operations > 30, "{operations}");
         for at in 1..=operations {
-            for fault in [Fault::Crash, Fault::Full(0)] {
+            for fault in [DiskFault::Crash, DiskFault::Full(0)] {
                 interrupted(make(), Some((fault, at)));
             }
         }
@@ -269,7 +269,7 @@ fn a_fault_at_every_operation_of_the_way_out_loses_nothing() {
 }
 
 /// Erases and purges, cuts the power, and does both again. Returns the operations until the cut.
-fn interrupted(mut full: Full, fault: Option<(Fault, u64)>) -> u64 {
+fn interrupted(mut full: Full, fault: Option<(DiskFault, u64)>) -> u64 {
     let began = full.files.operations();
     full.files.inject(fault);
     full.files.leave_space(0, false);
@@ -277,7 +277,7 @@ fn interrupted(mut full: Full, fault: Option<(Fault, u64)>) -> u64 {
     let is_begun = is_acknowledged && full.store.purge(None).is_ok();
     let operations = full.files.operations() - began;
     assert!(fault.is_some() || is_begun);
-    if let Some((Fault::Full(_), _)) = fault {
+    if let Some((DiskFault::Full(_), _)) = fault {
         // It continues in the segment that the next opening takes for the last one.
         full.files.lift_capacity();
         full.model.commit(&mut full.store, &[Erase(0)]);

@@ -11,7 +11,7 @@ use crate::disk::tests::salvage::salvaged_files;
 use crate::disk::{count_orphans, is_ledger_right};
 use crate::memory::MemoryStore;
 use crate::usage::{Scan, UsageOf};
-use headcount_model::{Measure, Period, UsageKind};
+use headcount_model::{Period, UsageKind, UsageMeasure};
 
 const BOUNDARIES: [u32; 3] = [1, 2, 4];
 
@@ -111,7 +111,7 @@ impl Subject for DiskStore {
     }
 
     fn scan(&self, asked: UsageOf, sizes: Sizes) -> Scan {
-        if asked.measure == Measure::New {
+        if asked.measure == UsageMeasure::New {
             let reader = self.reader();
             let begun = reader.usage(&reader.committed(), &asked);
             return begun.finish().expect("read");
@@ -135,7 +135,7 @@ pub(super) fn check_usage(model: &Model, store: &impl Subject, sizes: Sizes) {
     for (tenant, found) in model
         .0
         .iter()
-        .zip(scan(Measure::Distinct, UsageKind::Cohorts))
+        .zip(scan(UsageMeasure::Distinct, UsageKind::Cohorts))
     {
         let early = from..middle;
         let late = middle..to;
@@ -148,7 +148,7 @@ pub(super) fn check_usage(model: &Model, store: &impl Subject, sizes: Sizes) {
         });
         assert_eq!(found.buckets, expected, "cohorts");
     }
-    for (measure, counted) in [(Measure::Distinct, usize::MAX), (Measure::New, 1)] {
+    for (measure, counted) in [(UsageMeasure::Distinct, usize::MAX), (UsageMeasure::New, 1)] {
         let found = scan(measure, UsageKind::Plain);
         for (at, tenant) in model.0.iter().enumerate() {
             let expected = [from..to, from..middle, middle..to].map(|period| {

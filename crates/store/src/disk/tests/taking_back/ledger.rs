@@ -8,10 +8,10 @@ use super::*;
 use crate::StoreError;
 use crate::disk::files::manifest::Manifest;
 use crate::disk::is_ledger_right;
-use crate::disk::run::row::Row;
+use crate::disk::run::row::RunRow;
 use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::tenant_of;
-use crate::disk::sim_disk::{Fault, Random};
+use crate::disk::sim_disk::{DiskFault, Random};
 use crate::disk::tests::salvage::salvaged_files;
 use crate::fs::vfs::Files;
 use crate::state::earliest::Earliest;
@@ -54,7 +54,7 @@ fn a_fault_at_every_operation_of_the_first_derivation_loses_and_doubles_nothing(
     let store = open(&files);
     let operations = files.operations() - began;
     drop(store);
-    for fault in [Fault::Crash, Fault::Error, Fault::Full(0)] {
+    for fault in [DiskFault::Crash, DiskFault::Error, DiskFault::Full(0)] {
         for at in 1..=operations {
             let (files, mut model) = without_ledger();
             files.inject(Some((fault, at)));
@@ -204,7 +204,10 @@ fn a_purge_removes_rows_from_a_run_without_keys() {
 
 #[test]
 fn a_wrong_row_of_either_kind_is_found() {
-    let wrong = [Row::Total(quarter(2), 1), Row::Id(hash(0), Earliest::VOID)];
+    let wrong = [
+        RunRow::Total(quarter(2), 1),
+        RunRow::Id(hash(0), Earliest::VOID),
+    ];
     for row in wrong {
         let files = SimFiles::new();
         let mut model = Model::default();

@@ -4,7 +4,7 @@
 
 use super::*;
 use crate::disk::engine::background::compaction;
-use crate::disk::sim_disk::{Fault, Random};
+use crate::disk::sim_disk::{DiskFault, Random};
 use crate::fs::vfs::Files;
 use headcount_model::{ITEM_HASH_BYTES, PurgeProgress};
 use headcount_replication::{BatchId, Epoch};
@@ -112,7 +112,7 @@ fn a_fault_at_every_operation_leaves_the_tenant_erased_or_empty() {
     for reopen in [None, Some(&tenant(GONE))] {
         let operations = interrupted(reopen, None);
         assert!(operations > 30, "{operations}");
-        for fault in [Fault::Crash, Fault::Error, Fault::Full(0)] {
+        for fault in [DiskFault::Crash, DiskFault::Error, DiskFault::Full(0)] {
             for at in 1..=operations {
                 interrupted(reopen, Some((fault, at)));
             }
@@ -121,7 +121,7 @@ fn a_fault_at_every_operation_leaves_the_tenant_erased_or_empty() {
 }
 
 /// Purges, cuts the power, and purges again. Returns the operations of the first purge.
-fn interrupted(reopen: Option<&TenantName>, fault: Option<(Fault, u64)>) -> u64 {
+fn interrupted(reopen: Option<&TenantName>, fault: Option<(DiskFault, u64)>) -> u64 {
     let files = SimFiles::new();
     let (mut store, mut model) = with_erased(&files);
     let is_erased = |store: &DiskStore| store.reader().committed().erased().hides(&tenant(GONE));
@@ -132,7 +132,7 @@ fn interrupted(reopen: Option<&TenantName>, fault: Option<(Fault, u64)>) -> u64 
     let operations = files.operations() - began;
     let was_erased = is_erased(&store);
     assert!(!is_done || was_erased == reopen.is_none(), "{fault:?}");
-    if let Some((Fault::Full(_), _)) = fault {
+    if let Some((DiskFault::Full(_), _)) = fault {
         store.check().expect("a full disk poisons nothing");
     }
     drop(store);

@@ -19,19 +19,19 @@ use super::histories::{Subject, ingest_snapshot};
 use super::*;
 use crate::disk::chunk::codec::Encoder;
 use crate::disk::chunk::summary::Summary;
-use crate::disk::chunk::{Chunk, ChunkRow, Kind};
+use crate::disk::chunk::{Chunk, ChunkKind, ChunkRow};
 use crate::disk::is_ledger_right;
 use crate::disk::meters::answer::Begun;
 use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
 use crate::disk::run::filters::RunFilter;
 use crate::disk::run::section::shape_key;
 use crate::disk::run::writer::RunWriter;
-use crate::disk::sim_disk::{Fault, Random};
+use crate::disk::sim_disk::{DiskFault, Random};
 use crate::disk::tests::salvage::salvage;
 use crate::fs::vfs::Files;
 use crate::memory::MemoryStore;
 use headcount_model::{
-    Aggregate, Decimal, Digest, DistinctOf, Entry, EntryHasher, Horizon, ListOf, MeterAnswer,
+    Aggregate, Decimal, Digest, DistinctOf, EntryHasher, Horizon, ListEntry, ListOf, MeterAnswer,
     MeterPageQuery, MeterQuestion, Order, Period, Subset, TenantSpan, Version,
 };
 
@@ -287,7 +287,7 @@ impl Known {
         1 + self.ids.len() / 100
     }
 
-    fn list(&self, asked: &ListOf) -> Vec<Entry> {
+    fn list(&self, asked: &ListOf) -> Vec<ListEntry> {
         let mut entries = BTreeMap::<_, Vec<_>>::new();
         let is_asked = |meter: &&str| asked.meters.is_empty() || asked.meters.contains(*meter);
         for meter in self.meters().into_iter().filter(is_asked) {
@@ -308,7 +308,7 @@ impl Known {
         if asked.order == Order::Desc {
             entries.reverse();
         }
-        let entry = |((at, id, reading), values): ((usize, u32, &Reading), _)| Entry {
+        let entry = |((at, id, reading), values): ((usize, u32, &Reading), _)| ListEntry {
             hash: hash(id),
             id: (self.ids[&(at, id)]
                 .iter()
@@ -851,7 +851,7 @@ fn correct_with_faults(memory_bytes_max: usize, journaled: u64) {
         operations
     };
     for at in 1..=attempt(None) {
-        for fault in [Fault::Crash, Fault::Error, Fault::Full(0)] {
+        for fault in [DiskFault::Crash, DiskFault::Error, DiskFault::Full(0)] {
             attempt(Some((fault, at)));
         }
     }
@@ -1037,7 +1037,7 @@ fn a_wrong_shape_line_or_summary_is_found() {
         let mut chunk = Chunk::default();
         let mut summary = Summary::with_digests();
         rows.iter().for_each(|row| chunk.push(row));
-        if kind == Kind::Summary {
+        if kind == ChunkKind::Summary {
             summary.add(&std::mem::take(&mut chunk).split());
             summary.write_to(&mut chunk);
         }
@@ -1055,15 +1055,27 @@ fn a_wrong_shape_line_or_summary_is_found() {
         ]
         .repeat(4)
     };
-    let pair = || stored(Kind::Line, &pairs("0"));
+    let pair = || stored(ChunkKind::Line, &pairs("0"));
     for (shape, chunks, is_right) in [
         (0, vec![pair()], true),
-        (0, vec![pair(), stored(Kind::Summary, &pairs("0"))], true),
+        (
+            0,
+            vec![pair(), stored(ChunkKind::Summary, &pairs("0"))],
+            true,
+        ),
         // Only the digest differs.
-        (0, vec![pair(), stored(Kind::Summary, &pairs("1"))], false),
+        (
+            0,
+            vec![pair(), stored(ChunkKind::Summary, &pairs("1"))],
+            false,
+        ),
         (2, vec![], false),
-        (0, vec![stored(Kind::Line, &[line])], false),
-        (0, vec![pair(), stored(Kind::Summary, &[line; 8])], false),
+        (0, vec![stored(ChunkKind::Line, &[line])], false),
+        (
+            0,
+            vec![pair(), stored(ChunkKind::Summary, &[line; 8])],
+            false,
+        ),
     ] {
         let mut store = open(&SimFiles::new());
         Known::default().commit(&mut store, &[(1, 0..9, reading(0, &[("a", 7)]))]);
@@ -1234,7 +1246,7 @@ fn a_fault_at_every_operation_of_a_purge_of_readings_changes_no_answer() {
         operations
     };
     for at in 1..=attempt(None) {
-        for fault in [Fault::Crash, Fault::Full(0)] {
+        for fault in [DiskFault::Crash, DiskFault::Full(0)] {
             attempt(Some((fault, at)));
         }
     }
@@ -1292,7 +1304,7 @@ fn a_fault_at_every_operation_of_an_expiry_bills_no_retry_and_a_repeat_removes_t
         operations
     };
     for at in 1..=attempt(None) {
-        for fault in [Fault::Crash, Fault::Full(0)] {
+        for fault in [DiskFault::Crash, DiskFault::Full(0)] {
             attempt(Some((fault, at)));
         }
     }

@@ -12,7 +12,7 @@ use crate::disk::sim_disk::Random;
 use crate::disk::totals::cache::TotalsCache;
 use crate::disk::totals::policy::LATEST_TABLES;
 use crate::disk::totals::table::Table;
-use crate::disk::totals::{Request, Scanned, Seeding};
+use crate::disk::totals::{Request, ScannedMove, Seeding};
 use headcount_model::{ErasedTenants, Horizon, LimitMeasure, Scope};
 
 const CACHE_BYTES: usize = 1 << 20;
@@ -169,7 +169,7 @@ impl Calendar {
             Some(snapshot) => {
                 let seed = (!has_table).then(|| table_of(customer.users));
                 let edges = Table::default();
-                cache.arrive(&tenant, &snapshot, Scanned { seed, edges });
+                cache.arrive(&tenant, &snapshot, ScannedMove { seed, edges });
             }
             None => cache.note_scan(&tenant, &request),
         }

@@ -9,9 +9,9 @@ use std::ops::Range;
 
 use super::entries::{EVICTIONS_MAX, Entries};
 use super::policy::Budget;
-use super::table::{Table, Totals};
+use super::table::{CountAndSum, Table};
 use super::tenant::Tenant;
-use super::{Request, Scanned, Seeding};
+use super::{Request, ScannedMove, Seeding};
 use crate::disk::chunk::record::{FirstVersion, StagedChange};
 use crate::disk::sim_disk::Random;
 use headcount_model::{GroupName, ItemHash, LimitMeasure, Scope, TenantName, Version};
@@ -52,7 +52,7 @@ fn name(tenant: u64) -> TenantName {
 
 fn table_of(users: u32) -> Table {
     let mut table = Table::default();
-    (0..users).for_each(|user| table.add(&user.to_string(), Totals::new(1, 1.into())));
+    (0..users).for_each(|user| table.add(&user.to_string(), CountAndSum::new(1, 1.into())));
     table
 }
 
@@ -123,7 +123,7 @@ impl Cache {
                 tenant.note_oversized(&snapshot);
             } else {
                 let edges = Table::default();
-                tenant.arrive(&snapshot, &mut Some(Scanned { seed, edges }));
+                tenant.arrive(&snapshot, &mut Some(ScannedMove { seed, edges }));
             }
             snapshot.target.is_some()
         })

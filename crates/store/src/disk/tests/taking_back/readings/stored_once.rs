@@ -50,8 +50,8 @@ proptest! {
         commit_named(&mut store, &counts);
         flush(&mut store);
         let run = Arc::clone(&store.shared.version().runs[0]);
-        for kind in [Kind::Record, Kind::Line] {
-            let is_of_kind = |id: &u32| id.is_multiple_of(3) == (kind == Kind::Record);
+        for kind in [ChunkKind::Record, ChunkKind::Line] {
+            let is_of_kind = |id: &u32| id.is_multiple_of(3) == (kind == ChunkKind::Record);
             let ids_of = |tenant| (0..counts.get(&tenant).copied().unwrap_or(0)).filter(is_of_kind);
             let mut reader = ChunkReader::new(&run, kind, &Columns::Hashes, 1);
             for tenant in sought.iter().map(name) {
@@ -60,7 +60,7 @@ proptest! {
                 let hashes = BTreeSet::from_iter(rows().map(|row| row.hash));
                 prop_assert_eq!(hashes, ids_of(tenant.clone()).map(hash).collect());
                 let own = |row: ChunkRow<'_>| row.texts.get(1..) == Some(tenant.as_str());
-                prop_assert!(kind == Kind::Record || rows().all(own));
+                prop_assert!(kind == ChunkKind::Record || rows().all(own));
                 let mut later = counts.keys().filter(|later| **later > tenant);
                 let next = later.find(|later| ids_of((*later).clone()).next().is_some());
                 let found = reader.tenant_after(Some(&tenant)).expect("read");
@@ -77,7 +77,7 @@ fn only_a_changed_id_gets_a_record() {
     let mut store = open_with(&files, roomy_options());
     let records_in_last_run = |store: &DiskStore| {
         let run = Arc::clone(store.shared.version().runs.last().expect("a run"));
-        let mut reader = ChunkReader::new(&run, Kind::Record, &Columns::Hashes, 1);
+        let mut reader = ChunkReader::new(&run, ChunkKind::Record, &Columns::Hashes, 1);
         let chunk = reader.seek(&tenant(1), SortKey::MIN).expect("read");
         chunk.map_or(0, |chunk| chunk.len())
     };

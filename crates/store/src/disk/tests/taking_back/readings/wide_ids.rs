@@ -3,7 +3,7 @@
 //! Invariant: growth is asserted on counts of versions, never on time.
 
 use super::*;
-use crate::disk::chunk::record::{Change, Record, StagedChange};
+use crate::disk::chunk::record::{ReadingRecord, RecordChange, StagedChange};
 use crate::disk::chunk::stored_record::StoredRecord;
 use headcount_model::Miss;
 
@@ -43,11 +43,11 @@ struct Effect {
 fn effect_of(
     batches: &[Vec<(Version, &str)>],
     horizon: Horizon,
-    look_up: impl Fn(&[(Version, &str)]) -> Record,
+    look_up: impl Fn(&[(Version, &str)]) -> ReadingRecord,
 ) -> Effect {
     let before = look_up(&batches[0]);
     let mut outcomes = Vec::new();
-    let change = Change::new((tenant(1), hash(0)), before.clone(), before, horizon);
+    let change = RecordChange::new((tenant(1), hash(0)), before.clone(), before, horizon);
     let mut staged = StagedChange::Other(Box::new(change));
     for (at, batch) in batches.iter().enumerate() {
         if at > 0 && staged.is_partial() {
