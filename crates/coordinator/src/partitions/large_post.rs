@@ -88,7 +88,13 @@ impl PartitionedCoordinator {
         let mut parts = Vec::<Part>::new();
         for mut share in admitted {
             let items = std::mem::take(&mut share.items);
+            let count = item_count(&items);
             let mut cut = items.cut(gathered_bytes, bytes_max, parts_max);
+            assert_eq!(
+                cut.iter().map(|part| item_count(part)).sum::<usize>(),
+                count,
+                "each item of a post must be in one part"
+            );
             parts.resize_with(parts.len().max(cut.len()), Part::new);
             let last = cut.len() - 1;
             let bytes_each = share.ticket.bytes() / cut.len();

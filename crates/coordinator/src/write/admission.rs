@@ -266,6 +266,10 @@ impl Admission {
                 held.remove();
             }
         }
+        assert!(
+            self.tracked_bytes.max(self.oversized_bytes) <= self.bytes,
+            "the bytes of senders must be a part of the admitted bytes"
+        );
     }
 }
 

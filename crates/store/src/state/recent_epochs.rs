@@ -27,6 +27,10 @@ pub(crate) struct RecentEpochs {
 impl RecentEpochs {
     /// Records that `commit`, the last one so far, changed an epoch.
     pub(crate) fn note(&mut self, commit: u64, epoch: Epoch) {
+        assert!(
+            self.changes.back().is_none_or(|(last, _)| *last <= commit),
+            "changes must be noted in the order of their commits"
+        );
         // Epochs that are in use are near the end.
         if let Some(at) = self.changes.iter().rposition(|(_, of)| *of == epoch) {
             self.changes.remove(at);

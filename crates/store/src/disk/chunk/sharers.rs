@@ -23,6 +23,10 @@ pub(crate) type Sharers = Vec<(TenantName, Range<usize>)>;
 
 impl Encoder {
     pub(crate) fn put_sharers(&mut self, sharers: &Sharers, out: &mut Vec<u8>) {
+        assert!(
+            sharers.is_sorted_by(|one, next| one.0 < next.0 && one.1.end == next.1.start),
+            "the tenants of a chunk must ascend, and each row must have one"
+        );
         put_varint(out, sharers.len() as u64);
         let names = sharers.iter().map(|(name, _)| name.as_str());
         self.texts.put(out, names);
