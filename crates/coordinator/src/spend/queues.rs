@@ -26,7 +26,7 @@ use super::sweep::{Sweeper, release_overdue};
 use super::turn::{self, Decided, SpendError};
 use crate::write::admission::{Submitter, Ticket};
 use crate::{PartitionedCoordinator, Sender, WriteError};
-use headcount_model::{GroupedItems, Horizon, TenantName, TenantSpan};
+use headcount_model::{GroupedItems, Horizon, TenantName, TenantSpan, Version};
 use headcount_replication::Token;
 use headcount_rpc::SpendForwarder;
 use headcount_rpc::messages::SpendVerdict;
@@ -150,7 +150,7 @@ impl<B: Backend> Spends<B> {
         if self.is_closed() {
             return Err(SpendError::not_holder());
         }
-        self.check_peers(&spend)?;
+        self.check_peers(&spend.version)?;
         let bytes = spend.bytes();
         let (ticket, timeout) = admit(self.backend.coordinator(), spender.sender, &spend, bytes)
             .map_err(SpendError::Write)?;
@@ -171,8 +171,8 @@ impl<B: Backend> Spends<B> {
 
     /// Rejects a reservation while a coordinator of release 0.11 runs. That coordinator would add
     /// the estimate to its sums, and as the lock's holder would store it as an ordinary reading.
-    pub(super) fn check_peers(&self, spend: &Spend) -> Result<(), SpendError> {
-        if !spend.version.is_provisional() {
+    pub(super) fn check_peers(&self, version: &Version) -> Result<(), SpendError> {
+        if !version.is_provisional() {
             return Ok(());
         }
         let first = &self.backend.coordinator().parts()[0];

@@ -46,7 +46,6 @@ impl<B: Backend> Spends<B> {
         if let Some(cluster) = &self.cluster
             && cluster.lock.tenure().is_none()
         {
-            self.check_peers(&spend)?;
             let bytes = spend.bytes();
             let place = self.outbound.enter(spend.tenant(), bytes);
             let place = place.map_err(SpendError::Write)?;
@@ -121,6 +120,7 @@ impl<B: Backend> Spends<B> {
         while let (holder, None) = (lock.holder(), lock.tenure()) {
             let mut declined = None;
             if let Some(holder) = holder {
+                self.check_peers(&spend.version)?;
                 let forwarded = tokio::select! {
                     biased;
                     forwarded = self.forward(cluster, &holder, spend) => forwarded,
