@@ -65,7 +65,7 @@ async fn a_staging_copy_with_a_change_of_any_kind_needs_adopt() {
 
 /// The only complete peer lacks a part of the backup, as it would of a fork.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_own_backup_joins_beside_a_peer_that_is_behind_and_undoes_no_change() {
+async fn the_own_backup_waits_for_a_peer_that_is_behind_and_undoes_no_change() {
     let Some(disk) = SmallDisk::mount(32) else {
         return;
     };

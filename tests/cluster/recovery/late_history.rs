@@ -94,7 +94,6 @@ async fn empty_counters_wait_for_a_named_one_that_may_hold_the_history() {
 
     restore(&cluster, backup.path(), "c1", &[]);
     cluster.start_counter("c1", &[]);
-    merges_on_request(&mut cluster, "c1");
     cluster.shows(0, "asd", 450, STRONG).await;
 }
 
@@ -166,7 +165,6 @@ async fn a_late_counter_brings_all_partitions_and_one_of_another_service_is_refu
     waits_for_the_others(&mut cluster, "c2");
     restore_share(&cluster, backup.path(), "c1", "3");
     cluster.start_counter("c1", &[]);
-    merges_on_request(&mut cluster, "c1");
     cluster.shows(0, "asd", 450, STRONG).await;
 
     restore_share(&cluster, other.path(), "c3", "3");

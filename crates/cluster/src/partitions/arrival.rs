@@ -1,8 +1,9 @@
 //! Decides whether a node's restored stores may join their cluster.
 //!
 //! Invariant: no two histories are merged. A store joins only if the cluster has admitted the same
-//! backup, or has no data. All stores of a node are judged together, before any is merged, because
-//! coordinators spread an erasure or a horizon from one partition to the rest.
+//! backup, or has no history of its own. Otherwise the store is discarded or refused. All stores of
+//! a node are judged together, before any is merged, because coordinators spread an erasure or a
+//! horizon from one partition to the rest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -136,18 +137,25 @@ impl RestoreGate {
         if unknown.is_empty() {
             return Ok(verdicts);
         }
-        // The cluster's own backup rarely gets here, so it does not wait for other partitions.
-        let all_parts = 0..self.parts.borrow().len();
-        self.survey(&mut heard, all_parts.collect()).await?;
-        let is_known = unknown.iter().all(|store| has_admitted(&heard, store));
-        let with_data = if is_known {
-            None
-        } else {
-            self.first_with_data(&heard).await?
+        // Other partitions are surveyed only now, because a silent counter there blocks the
+        // verdict.
+        let all_parts = Vec::from_iter(0..self.parts.borrow().len());
+        self.survey(&mut heard, all_parts.clone()).await?;
+        let is_known = |heard: &Heard| unknown.iter().all(|store| has_admitted(heard, store));
+        let all_join = vec![HistoryVerdict::Joins; stores.len()];
+        if is_known(&heard) {
+            return Ok(all_join);
+        }
+        let taken_at_ms = unknown.iter().map(|store| store.taken_at_ms).max();
+        let Some(with_data) = self.first_with_history(&heard, taken_at_ms).await? else {
+            return Ok(all_join);
         };
-        let Some(with_data) = with_data else {
-            return Ok(vec![HistoryVerdict::Joins; stores.len()]);
-        };
+        // That data may be of the same backup, if another node has joined since the first survey.
+        heard.clear();
+        self.survey(&mut heard, all_parts).await?;
+        if is_known(&heard) {
+            return Ok(all_join);
+        }
         let backups = Vec::from_iter(stores.iter().map(|store| (store.part, store.taken_at_ms)));
         match half_admitted(&heard, &backups) {
             Some(other) => Err(format!("{} is joining with the same backup", other.name)),
@@ -187,13 +195,21 @@ impl RestoreGate {
         holds(Arc::clone(drained)).await.map_err(failed(&**drained))
     }
 
-    /// The name of an admitted counter that has items, readings, voids, erasures or a horizon.
-    async fn first_with_data(&self, heard: &Heard) -> Result<Option<String>, String> {
+    /// The name of an admitted counter that has items, readings, voids, erasures or a horizon from
+    /// another source than a backup that was taken at `taken_at_ms`.
+    async fn first_with_history(
+        &self,
+        heard: &Heard,
+        taken_at_ms: Option<u64>,
+    ) -> Result<Option<String>, String> {
         let totals_only = ReadRequirement {
             all_epochs: AllEpochs::Omitted,
             ..ReadRequirement::default()
         };
         for node in admitted(heard) {
+            if has_only_its_queue(node, taken_at_ms) {
+                continue;
+            }
             let peer = self.connect_to(node)?;
             let status = peer.status().await.map_err(failed(&*peer))?;
             let coverage = peer.coverage(&totals_only).await.map_err(failed(&*peer))?;
@@ -273,6 +289,15 @@ fn admitted(heard: &Heard) -> Vec<&Announcement> {
     all.filter(|node| !node.is_arriving()).collect()
 }
 
+/// Whether a counter began empty after a backup was taken, and still waits for a history. Its data
+/// comes from the same posts that wait in a restored counter's queue, so it is no other history.
+fn has_only_its_queue(node: &Announcement, taken_at_ms: Option<u64>) -> bool {
+    // A counter learns the id of its service only from a complete counter.
+    let id = node.services.first().and_then(|claim| claim.service.name());
+    let is_younger = id.is_some_and(|id| Some(id.began_at_ms()) > taken_at_ms);
+    is_younger && !node.complete && backup_ms(node).is_none()
+}
+
 /// Whether a counter of any surveyed partition was admitted with the backup of `store`.
 fn has_admitted(heard: &Heard, store: &ArrivingStore) -> bool {
     (admitted(heard).into_iter()).any(|node| backup_ms(node) == Some(store.taken_at_ms))
@@ -284,7 +309,8 @@ fn backup_ms(node: &Announcement) -> Option<u64> {
 
 /// Finds an arriving counter whose node has the same `backups` (partition and time), and is already
 /// admitted with one of them. A node's stores share one verdict but announce it separately.
-/// Meanwhile, if its partitions are from different backups, one would seem to be of another history.
+/// Meanwhile, if its partitions are from different backups, one would seem to be of another
+/// history.
 fn half_admitted<'h>(heard: &'h Heard, backups: &[(usize, u64)]) -> Option<&'h Announcement> {
     let same = backups.iter().flat_map(|(part, taken_at_ms)| {
         let counters = heard.get(part).into_iter().flatten();

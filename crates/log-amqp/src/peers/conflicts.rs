@@ -17,8 +17,8 @@ const ANNOUNCED_MIN: Duration = Duration::from_secs(3);
 /// A node that has been silent for longer than this no longer conflicts.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
-/// Whether a node of cluster `theirs` belongs to cluster `ours`. Nodes of releases that do not
-/// announce their cluster belong to any.
+/// Whether a node of cluster `theirs` belongs to cluster `ours`. A node that announces no
+/// cluster belongs to any.
 pub(crate) fn belongs(ours: Option<&str>, theirs: &str) -> bool {
     theirs.is_empty() || ours.is_none_or(|ours| ours == theirs)
 }

@@ -49,7 +49,8 @@ pub(crate) fn has_heard_cluster(own: &CounterName, nodes: &Nodes) -> bool {
     })
 }
 
-/// Whether an admitted counter of any partition is complete.
+/// Whether an admitted counter of any partition is complete. A store without an origin, as in the
+/// simulator, makes no claim.
 pub(crate) fn has_complete(nodes: &Nodes) -> bool {
     claims(nodes).any(|claim| claim.complete && !claim.arriving)
         || present(nodes).any(|node| node.complete && node.services.is_empty())

@@ -4,7 +4,7 @@
 //! kind of data.
 
 use super::{EpochPosition, Position};
-use crate::{Epoch, Mark, history_mark};
+use crate::{Epoch, Mark, RESTORED_EPOCH, history_mark};
 
 impl Position {
     /// Whether every batch of `other` is applied here, or is a hole that catch-up will fill.
@@ -23,15 +23,16 @@ impl Position {
     }
 }
 
+/// An epoch that ends with [`Mark::Required`] is compared like any other, because it cannot be told
+/// from an epoch with one batch and a sentinel. All counters of a cluster have such marks.
 fn is_history_mark(epoch: Epoch, part: &EpochPosition) -> bool {
-    let is_last = |mark| history_mark(epoch, mark).checksum() == part.last_checksum;
-    [Mark::Held, Mark::Required].into_iter().any(is_last)
+    epoch == RESTORED_EPOCH || history_mark(epoch, Mark::Held).checksum() == part.last_checksum
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{BatchId, RESTORED_EPOCH};
+    use crate::{Batch, BatchId};
 
     /// A word such as `a12` has the batches 1 and 2 of the epoch `a`; one such as `R` is a restore.
     fn position(words: &str) -> Position {
@@ -49,6 +50,17 @@ mod tests {
             }
         }
         position
+    }
+
+    #[test]
+    fn a_batch_before_a_sentinel_is_no_mark() {
+        let mut earlier = position("a1");
+        let sentinel = Batch::sentinel(BatchId {
+            epoch: Epoch(b'a'.into()),
+            sequence: 2,
+        });
+        earlier.record(sentinel.id(), sentinel.checksum());
+        assert!(!position("b1").contains_history(&earlier));
     }
 
     #[test]

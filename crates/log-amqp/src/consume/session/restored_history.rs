@@ -120,11 +120,6 @@ impl ConsumerSession {
     ) -> Result<bool, End> {
         let is_founder = facts.founding && !facts.started;
         let is_forced = (self.store_status)().adopted;
-        if is_founder {
-            // Do this first, so that a refusal does not leave an empty cluster that reports exact
-            // answers.
-            require_everywhere(broker).await?;
-        }
         let listened = peer_wait::listen(&self.options, &self.name, &mut self.nodes);
         if timeout(LISTEN_MAX, listened).await.is_err() {
             let why = "this restored counter hears no node, so it can't check its service; \
@@ -137,12 +132,19 @@ impl ConsumerSession {
             };
         }
         let (nodes, may_join) = (Arc::clone(&self.nodes.borrow()), is_founder || is_forced);
+        let has_peer = has_complete_peer(&self.name, &nodes);
+        if is_founder && !has_peer {
+            // Before any refusal, which must not leave an empty cluster that reports exact answers.
+            // Beside a complete peer the store may be discarded, and would never supply the
+            // history.
+            require_everywhere(broker).await?;
+        }
         if !may_join && !has_heard_cluster(&self.name, &nodes) {
             return Err(BrokerError::undone(UNHEARD).into());
         }
         let heard: Vec<_> = claims(&nodes).cloned().collect();
         let relation = relate(own, taken_at_ms, &heard);
-        let instead = instead_of_backup(has_complete_peer(&self.name, &nodes));
+        let instead = instead_of_backup(has_peer);
         if let Some(why) = refusal(own, &relation, may_join, instead) {
             return Err(refused(broker, format!("counter {}: {why}", self.name)).await);
         }
@@ -158,7 +160,7 @@ impl ConsumerSession {
         if !is_forced {
             self.await_verdict(broker, instead).await?;
         }
-        if lacks_history {
+        if lacks_history || is_founder {
             require_everywhere(broker).await?;
         }
         let others = other_backups(taken_at_ms, &heard);
