@@ -111,7 +111,7 @@ pub(super) struct Connection {
     pub write_waits: AtomicBool,
     /// Whether responses have reached a client that had closed its side.
     receipt: ResponseReceipt,
-    /// The peak size of hyper's receive buffer beyond [`KEPT_BYTES_MAX`], until hyper frees it.
+    /// The peak size of hyper's receive buffer beyond [`KEPT_BYTES_MAX`].
     buffer_bytes: AtomicUsize,
 }
 
@@ -127,15 +127,6 @@ impl Connection {
         }
     }
 
-    /// Records that the receive buffer was freed.
-    fn release_buffer(&self) {
-        let bytes = self.buffer_bytes.swap(0, Ordering::Relaxed);
-        if bytes > 0 {
-            let all = &self.terms.buffered_bytes;
-            all.fetch_sub(bytes, Ordering::Relaxed);
-        }
-    }
-
     /// Whether the connection should be closed after the next response, to release its buffer.
     pub(crate) fn holds_too_much(&self) -> bool {
         self.buffer_bytes.load(Ordering::Relaxed) > 0
@@ -145,7 +136,8 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.release_buffer();
+        let all = &self.terms.buffered_bytes;
+        all.fetch_sub(*self.buffer_bytes.get_mut(), Ordering::Relaxed);
     }
 }
 

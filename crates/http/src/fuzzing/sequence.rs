@@ -26,7 +26,7 @@ use crate::server::serve_connection::Serving;
 
 /// In the input, this byte is not sent. The client yields to the server instead.
 const PAUSE: u8 = 0xff;
-/// The path that the front answers, and a path that only the router answers.
+/// The path that the fast path answers, and a path that only the router answers.
 const FAST_PATH: &str = "/items";
 const OTHER_PATH: &str = "/other";
 const ECHO: &str = "echo ";
@@ -41,7 +41,7 @@ fn echo(method: &Method, query: &str, headers: &HeaderMap, body: Option<&[u8]>) 
     format!("{ECHO}{method} {query} {headers:?} {body:?}\n")
 }
 
-/// The handler of the front. Counts the requests that it answers.
+/// The handler of the fast path. Counts the requests that it answers.
 #[derive(Default)]
 struct FrontEcho(AtomicUsize);
 
@@ -140,7 +140,8 @@ async fn echoes(input: &[u8], routes: Routes, fast_path: Option<Arc<FrontEcho>>)
     parts.map(str::to_owned).collect()
 }
 
-/// Serves `input` as one connection. Returns how many requests the front and hyper have echoed.
+/// Serves `input` as one connection. Returns how many requests the fast path and the router have
+/// echoed.
 ///
 /// # Panics
 /// If hyper alone gives other responses.
@@ -189,11 +190,11 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_stays_with_hyper() {
+    fn plain_requests_bypass_the_router_after_any_other() {
         for other in KEEPING {
             assert_eq!(
                 one_by_one(&[POST, other, POST, other, POST]),
-                (1, 4),
+                (3, 2),
                 "{other}"
             );
         }
@@ -206,11 +207,17 @@ mod tests {
             for at in 1..both.len() {
                 assert_eq!(
                     one_by_one(&[&both[..at], &both[at..], POST]),
-                    (0, 3),
+                    (1, 2),
                     "{at}: {other}"
                 );
             }
         }
+    }
+
+    #[test]
+    fn the_router_gets_a_plain_body_that_hyper_reads_in_parts() {
+        let (begin, end) = POST.split_at(POST.len() - 1);
+        assert_eq!(one_by_one(&[KEEPING[0], begin, end, POST]), (1, 2));
     }
 
     proptest! {

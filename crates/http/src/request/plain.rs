@@ -5,7 +5,8 @@
 
 use std::mem::MaybeUninit;
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Version, header};
 use httparse::{Header, Status};
 
 /// Maximum size of a plain request with its body, in bytes.
@@ -48,6 +49,43 @@ pub(crate) enum Input<'b> {
 }
 
 impl PlainHead {
+    /// The head of a request that hyper has read, if the request is plain.
+    pub(crate) fn of(parts: &Parts, body_bytes: Option<u64>) -> Option<Self> {
+        let body_bytes = usize::try_from(body_bytes?).ok()?;
+        let target = parts.uri.path_and_query()?.as_str();
+        let has_length = parts.headers.contains_key(header::CONTENT_LENGTH);
+        let is_plain = parts.method
+            == if has_length {
+                Method::POST
+            } else {
+                Method::GET
+            }
+            && parts.version == Version::HTTP_11
+            && parts.uri.authority().is_none()
+            && body_bytes <= REQUEST_BYTES_MAX
+            && is_plain_target(target);
+        if !is_plain {
+            return None;
+        }
+        let mut headers = HeaderMap::with_capacity(parts.headers.len());
+        for (name, value) in &parts.headers {
+            if !is_plain_header(name, value.as_bytes()) {
+                return None;
+            }
+            if name != header::CONTENT_LENGTH {
+                headers.append(name, value.clone());
+            }
+        }
+        Some(Self {
+            bytes: Vec::new(),
+            method: parts.method.clone(),
+            target: target.to_owned(),
+            path_bytes: parts.uri.path().len(),
+            headers,
+            body_bytes,
+        })
+    }
+
     pub(crate) fn path(&self) -> &str {
         &self.target[..self.path_bytes]
     }
@@ -130,13 +168,17 @@ fn are_same<'h>(known: &HeaderMap, mut given: impl Iterator<Item = &'h Header<'h
     known.iter().all(is_next) && given.next().is_none()
 }
 
+fn is_plain_header(name: &HeaderName, value: &[u8]) -> bool {
+    let closes = name == header::CONNECTION && !value.eq_ignore_ascii_case(b"keep-alive");
+    !closes && !NOT_PLAIN.contains(name)
+}
+
 /// The map of these headers, unless one of them makes a request not plain.
 fn plain_headers<'h>(given: impl Iterator<Item = &'h Header<'h>>) -> Option<HeaderMap> {
     let mut headers = HeaderMap::new();
     for Header { name, value } in given {
         let name = HeaderName::from_bytes(name.as_bytes()).ok()?;
-        let closes = name == header::CONNECTION && !value.eq_ignore_ascii_case(b"keep-alive");
-        if closes || NOT_PLAIN.contains(&name) {
+        if !is_plain_header(&name, value) {
             return None;
         }
         headers.append(name, HeaderValue::from_bytes(value).ok()?);

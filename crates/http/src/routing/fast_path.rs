@@ -58,7 +58,7 @@ pub(crate) enum PlainOutcome {
     Declined,
 }
 
-/// Answers the plain requests that the front reads. The fuzz target has a handler of its own.
+/// Answers plain requests. The fuzz target has a handler of its own.
 pub(crate) trait PlainHandler {
     /// Answers a request of `caller`, or declines it without any effect.
     async fn answer(&self, request: &PlainHead, body: &[u8], caller: &Caller) -> PlainOutcome;

@@ -1,8 +1,8 @@
 //! Serves the plain requests of a connection in front of hyper (docs/adr/0013-past-the-router.md).
 //!
 //! Invariant: at anything but a plain request that the fast path answers, hyper gets the connection
-//! with all unanswered bytes and the rest of the timeout. So only hyper rejects malformed requests
-//! and closes idle connections.
+//! with all unanswered bytes and the rest of the timeout. So the front rejects no malformed
+//! request, and closes no idle connection.
 
 use std::io::{self, Write};
 use std::pin::{Pin, pin};
@@ -24,7 +24,7 @@ use crate::routing::fast_path::{PlainHandler, PlainOutcome};
 use crate::routing::routes::COMMON_HEADERS;
 
 /// Maximum wait for a body after its head. Python's `http.client` writes them separately.
-const BODY_WAIT_MAX: Duration = Duration::from_millis(100);
+pub(super) const BODY_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// The front of one connection.
 pub(super) struct Front<'c, S, H> {

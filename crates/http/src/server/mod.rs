@@ -5,6 +5,7 @@
 //! running requests are answered within the drain timeout; connections that are still open then
 //! are cut.
 
+mod bypass;
 mod front;
 mod handover;
 pub(crate) mod malformed;

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_rustls::TlsAcceptor;
 
+use super::bypass;
 use super::front::Front;
 use super::handover::{Handover, ResumedStream};
 use super::malformed::WithProblems;
@@ -86,7 +87,12 @@ impl<H: PlainHandler> Serving<H> {
         let has_head = AtomicBool::new(false);
         let answer = |request| {
             has_head.store(true, Ordering::Relaxed);
-            self.routes.clone().answer(request, self.caller.clone())
+            bypass::answer(
+                &self.routes,
+                self.fast_path.as_deref(),
+                request,
+                &self.caller,
+            )
         };
         let stream = ResumedStream {
             stream,
