@@ -308,8 +308,10 @@ mod tests {
             while let Some(range) = waiting.pop() {
                 let mut covered = Vec::new();
                 for part in parts(&sorted, range.clone()) {
-                    let is_selected =
-                        |name: &&String| part.tenants.overlap(&FolderTenants::Tenant((*name).clone()));
+                    let is_selected = |name: &&String| {
+                        let tenant = FolderTenants::Tenant((*name).clone());
+                        part.tenants.overlap(&tenant)
+                    };
                     let selected = sorted.iter().filter(is_selected);
                     prop_assert!(selected.eq(&sorted[part.range.clone()]));
                     covered.extend(part.range.clone());

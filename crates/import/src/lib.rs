@@ -2,9 +2,9 @@
 //! decompression, decoding, the format's reader, the `survey` of spellings, then the checks of
 //! `rows`.
 //!
-//! Invariant: every row becomes exactly one [`ReaderEvent`] (an item or a reading, a null or a problem).
-//! Valid rows come in order. Input that ends with an error never yields its unfinished last row.
-//! The memory for text does not grow with the file.
+//! Invariant: every row becomes exactly one [`ReaderEvent`] (an item or a reading, a null or a
+//! problem). Valid rows come in order. Input that ends with an error never yields its unfinished
+//! last row. The memory for text does not grow with the file.
 //!
 //! The layers, from the bottom: values, options and errors (`value`, `options`, `event`);
 //! `survey`; `rows`; `columns`; `hint`; the formats (`table`, `json`, `binary`); `reader`.

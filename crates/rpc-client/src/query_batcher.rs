@@ -1,5 +1,5 @@
-//! Collects queries into groups, and sends each group as one request. A [`GroupLane`] defines what a
-//! group holds and how it is sent.
+//! Collects queries into groups, and sends each group as one request. A [`GroupLane`] defines what
+//! a group holds and how it is sent.
 //!
 //! Invariant: groups, requests in flight and the queue are bounded. A query is not sent if its
 //! caller is gone.

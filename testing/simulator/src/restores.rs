@@ -62,8 +62,8 @@ fn restored_from(source: &DiskReader) -> Result<SimDisk, StoreError> {
 }
 
 impl SimCluster {
-    /// Sets up the admission check of a restored counter, as a real node does. A store that does not
-    /// join is replaced by an empty one: by the node, or after a refusal by the operator.
+    /// Sets up the admission check of a restored counter, as a real node does. A store that does
+    /// not join is replaced by an empty one: by the node, or after a refusal by the operator.
     pub(crate) fn arrive(
         self: &Arc<Self>,
         name: &CounterName,

@@ -235,10 +235,7 @@ impl SimCluster {
                 };
                 self.witnessed.lock().consumers.insert(name);
                 let id = batch.id();
-                // A failing disk cannot be checked.
-                let Ok(applied) = committed.position().get(id.epoch) else {
-                    return Ok(());
-                };
+                let applied = committed.position().get(id.epoch);
                 if applied.is_some_and(|applied| applied.sequences.contains(id.sequence)) {
                     Ok(())
                 } else {

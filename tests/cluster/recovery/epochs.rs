@@ -1,6 +1,7 @@
 //! A service whose coordinators have started very often.
 //!
-//! Invariant: a long position does not keep a node from starting, from healing, or from being exact.
+//! Invariant: a long position does not keep a node from starting, from healing, or from being
+//! exact.
 
 use std::path::Path;
 

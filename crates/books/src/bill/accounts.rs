@@ -1,8 +1,8 @@
 //! What the earlier closings have billed each tenant, read from their indexes.
 //!
-//! Invariant: memory does not grow with the number of closings. All tenants have a [`DigestBalance`],
-//! which sums their periods. An [`Account`] has each period, and exists only while its tenant is
-//! being closed.
+//! Invariant: memory does not grow with the number of closings. All tenants have a
+//! [`DigestBalance`], which sums their periods. An [`Account`] has each period, and exists only
+//! while its tenant is being closed.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};

@@ -3,8 +3,8 @@
 //! Invariant: over all closings, the digests of a tenant's stretch add up to the digests of the
 //! entries that its last listing kept. They are computed here, never copied from the service.
 //!
-//! Each line is a [`StretchRecord`]. Closings of version 1 have no index, so the first later closing
-//! begins its index with their records.
+//! Each line is a [`StretchRecord`]. Closings of version 1 have no index, so the first later
+//! closing begins its index with their records.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -160,7 +160,8 @@ mod tests {
             (tenant, meter, number) in (".{1,9}|\n", ".{1,9}", any::<i64>()),
             hashes in prop::collection::vec(any::<[u8; 12]>().prop_map(ItemHash), 0..3),
         ) {
-            let mut record = StretchRecord { tenant, block: 3..9, voided: hashes, ..StretchRecord::default() };
+            let empty = StretchRecord::default();
+            let mut record = StretchRecord { tenant, block: 3..9, voided: hashes, ..empty };
             record.stretch = number.try_into().ok();
             record.digests.add(&meter, Decimal::from(number).into());
             record.measures.insert(meter, number.into());

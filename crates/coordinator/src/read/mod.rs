@@ -78,7 +78,8 @@ pub struct ReadOptions {
     pub after: Vec<Token>,
     /// How long to wait for an answer that meets these requirements.
     pub timeout: Duration,
-    /// Whether to use the whole timeout even while there is a [`ReadDoubt`]. A strong read always does.
+    /// Whether to use the whole timeout even while there is a [`ReadDoubt`]. A strong read always
+    /// does.
     pub waits_in_doubt: bool,
     /// Once the caller may have left: how long each further step of a plan may still wait.
     pub patience: Option<watch::Receiver<Option<Duration>>>,

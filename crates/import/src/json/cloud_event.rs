@@ -48,7 +48,8 @@ pub(super) fn key<'j>(
         ColumnRole::Tenant if rows.options.tenant_column.is_none() => {
             Some(match attribute("subject") {
                 Value::Missing => Value::Unusable(
-                    "of a CloudEvent is its subject, which is missing; use --tenant or --tenant-column",
+                    "of a CloudEvent is its subject, which is missing; use --tenant or \
+                     --tenant-column",
                 ),
                 subject => subject,
             })

@@ -201,7 +201,9 @@ mod tests {
             sought in vec("[ é\"]{0,2}", 2),
             kept in 0..14_usize,
         ) {
-            let cell = |amount: Option<i64>| -> BucketAggregate { amount.map(|amount| (7, amount.into())) };
+            let cell = |amount: Option<i64>| -> BucketAggregate {
+                amount.map(|amount| (7, amount.into()))
+            };
             let pair = |(key, all): (_, Vec<_>)| (key, Vec::from_iter(all.into_iter().map(cell)));
             let mut pairs: Vec<(GroupKey, _)> = amounts.into_iter().map(pair).collect();
             let joined = pairs.iter().map(|(key, cells)| (key.join("\0"), cells));

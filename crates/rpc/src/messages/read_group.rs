@@ -13,8 +13,8 @@ use crate::{Answer, Coverage, QueryError, ReadRequirement};
 use headcount_model::Horizon;
 use headcount_replication::CounterName;
 
-/// A JSON array of [`GroupedQuery`] in a request, and of [`QueryOutcome`] in the response, in the same
-/// order:
+/// A JSON array of [`GroupedQuery`] in a request, and of [`QueryOutcome`] in the response, in the
+/// same order:
 ///
 /// ```json
 /// [{"counter": "c1-p0", "query": …, "demand": {…}}, {"counter": "c1-p3", …}]

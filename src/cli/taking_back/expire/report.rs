@@ -56,7 +56,10 @@ pub(super) fn text(plan: &ExpiryPlan, zone: &TimeZone) -> String {
 }
 
 pub(super) fn json(plan: &ExpiryPlan) -> Value {
-    let amounts = |side: &ExpiringAmounts| json!({"count": side.count.to_string(), "sum": side.sum.to_string()});
+    let amounts = |side: &ExpiringAmounts| {
+        let count = side.count.to_string();
+        json!({"count": count, "sum": side.sum.to_string()})
+    };
     let meter = |split: &MeterSplit| {
         let expiring = amounts(&split.expiring);
         let staying = amounts(&split.staying);

@@ -370,9 +370,11 @@ mod tests {
             let digest = Some(Field::Digest);
             for (field, filter) in [(value, vec![]), (value, lacks_e), (digest, vec![])] {
                 let names = vec!["e", "f", "d"];
-                let wanted = WantedColumns { meter: "b", names, filter, field, ..WantedColumns::default() };
+                let rest = WantedColumns::default();
+                let wanted = WantedColumns { meter: "b", names, filter, field, ..rest };
                 let projected = wanted.decode(&bytes, ChunkKind::Line).expect("decoded");
-                prop_assert_eq!(rows_of(&projected), rows_of(&wanted.project(&chunk, ChunkKind::Line)));
+                let expected = wanted.project(&chunk, ChunkKind::Line);
+                prop_assert_eq!(rows_of(&projected), rows_of(&expected));
                 let part = at.index(chunk.len())..chunk.len();
                 let of_part = wanted.project(&chunk.part(part.clone()), ChunkKind::Line);
                 prop_assert_eq!(rows_of(&projected.part(part)), rows_of(&of_part));
