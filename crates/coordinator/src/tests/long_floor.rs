@@ -108,6 +108,7 @@ async fn a_counter_that_lacks_an_epoch_is_compared_once() {
             world.count(Consistency::Session).await,
             Ok((EPOCHS - 1, false))
         );
-        assert_eq!(counter.0.lock().whole_answers, 1);
+        // One answer shows that the counter has restarted, and one is compared with the floor.
+        assert_eq!(counter.0.lock().whole_answers, 2);
     }
 }

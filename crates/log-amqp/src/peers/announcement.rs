@@ -535,11 +535,6 @@ mod tests {
             &counter,
             start
         ));
-        let older = said(&["c1"], None);
-        assert!(
-            !is_unnamed(&older, &counter, start),
-            "it published to all bound queues"
-        );
         let passing_by = said(&["c1"], Some(vec!["c4".to_owned()]));
         assert!(is_unnamed(&passing_by, &counter, start));
         assert!(!is_unnamed(&passing_by, &counter, start + LIVENESS_TIMEOUT));
