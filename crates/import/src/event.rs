@@ -22,7 +22,8 @@ pub enum ReaderEvent<'a> {
     Checking,
     /// The detected format. Sent before the first row, and again if a nested array is found later.
     Detected(&'a Detected),
-    /// With [`crate::Options::for_void`]: what the next row shows in cells that no flag selects.
+    /// With [`crate::ImportOptions::for_void`]: what the next row shows in cells that no flag
+    /// selects.
     Shown(&'a Shown),
     /// A valid item.
     Item {
@@ -32,17 +33,18 @@ pub enum ReaderEvent<'a> {
         id: &'a str,
         /// Its tenant.
         tenant: &'a str,
-        /// Its time in Unix seconds, if [`crate::Options::time`] is set or it is a CloudEvent.
+        /// Its time in Unix seconds, if [`crate::ImportOptions::time`] is set or it is a
+        /// CloudEvent.
         time: Option<i64>,
     },
-    /// A valid reading, in place of an item, if [`crate::Options::readings`] is set.
+    /// A valid reading, in place of an item, if [`crate::ImportOptions::readings`] is set.
     Reading {
         /// Where its row begins.
         line: u64,
         /// The reading.
         reading: ImportedReading<'a>,
     },
-    /// A row that is left out: by [`crate::Options::nulls`], or as a total or a footer.
+    /// A row that is left out: by [`crate::ImportOptions::nulls`], or as a total or a footer.
     Null,
     /// An amount of the row that the next `Null` reports, if that row lacks its id or tenant.
     LeftOut {
@@ -130,7 +132,7 @@ pub struct ImportedReading<'a> {
     pub id: &'a str,
     /// Its tenant.
     pub tenant: &'a str,
-    /// Its time in Unix milliseconds, if [`crate::Options::time`] is set.
+    /// Its time in Unix milliseconds, if [`crate::ImportOptions::time`] is set.
     pub time_ms: Option<i64>,
     /// Its revision.
     pub revision: u64,
@@ -164,7 +166,7 @@ pub struct Unit<'a> {
 /// How a file is read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Detected {
-    /// The name of a [`crate::Format`].
+    /// The name of a [`crate::FileFormat`].
     pub format: &'static str,
     /// `gzip`, `zstd` or `zip`.
     pub compression: Option<&'static str>,

@@ -3,8 +3,9 @@
 //!
 //! Invariant: no manifest lists the temporary runs, so none survives a crash or a drop.
 //!
-//! This reuses the engine's flush and compaction, not the [`Sorter`](crate::disk::sorter::Sorter):
-//! records, lines and summaries have different orders, and rows with equal keys must be combined.
+//! This reuses the engine's flush and compaction, not the
+//! [`HashSorter`](crate::disk::sorter::HashSorter): records, lines and summaries have different
+//! orders, and rows with equal keys must be combined.
 
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::{SEPARATOR, Section, past, shape_count, tenant_of};
 use headcount_model::{ErasedTenants, MeterPageQuery, TenantName, TenantSpan};
 
-/// The most lines of a [small](Listed::is_small) tenant. Tests have both kinds.
+/// The most lines of a [small](PageTenant::is_small) tenant. Tests have both kinds.
 const SMALL_LINES_MAX: u64 = if cfg!(test) { 8 } else { 64 };
 
 /// A tenant of a page.
