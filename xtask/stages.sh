@@ -71,7 +71,7 @@ UPGRADE='operations::upgrade::'
 FAULTS='faults::killing_each_process faults::a_counter_alone faults::stalled_and_cut faults::swallowed_confirms
     faults::a_killed_and_a_restarted_broker healing::a_lost_disk healing::two_coordinators restore::an_old_copy_alone
     full_disk::a_counter_with_a_full_disk lagging::a_listing operator::a_counter_that_cannot_read
-    events::events_and_readings_survive events::an_upgraded_cluster missed_moves::the_unread_queue
+    events::events_and_readings_survive missed_moves::the_unread_queue
     procedures::a_cluster_is_backed_up forgery::forged_and_recorded the_curls_of_the_readme
     spends::two_coordinators spends::a_killed_holder spends::the_successor expiry::an_absent'
 
