@@ -227,8 +227,11 @@ impl Versions {
         if !self.unordered().any(|version| horizon.expires(version)) {
             return;
         } else if let Known::One(only) = &mut self.0 {
-            *only = only.stub();
-            return;
+            // A lone estimate gets a trace too: another replica may have met both it and its stub.
+            let Some(trace) = only.trace() else {
+                return *only = only.stub();
+            };
+            self.insert(&trace);
         }
         let mut by_precedence = BTreeMap::<_, Vec<_>>::new();
         for (meter, precedence) in self.expired(horizon) {
@@ -535,6 +538,22 @@ mod tests {
             versions.expire(horizon);
             assert!(versions.entries().eq([settlement.clone()]));
         }
+    }
+
+    #[test]
+    fn an_expired_estimate_has_one_form_whether_or_not_its_stub_has_arrived() {
+        let estimate = estimate(1, &[("a", 8)]);
+        let histories = [
+            vec![estimate.clone()],
+            vec![estimate.stub()],
+            vec![estimate.stub(), estimate],
+        ];
+        let [alone, stub, both] = histories.map(|history| {
+            let mut versions = Versions::from(history);
+            versions.expire(Horizon::at_ms(5));
+            Vec::from(versions)
+        });
+        assert_eq!([&alone, &stub], [&both, &both]);
     }
 
     #[test]
