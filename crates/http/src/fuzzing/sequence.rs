@@ -46,8 +46,12 @@ fn echo(method: &Method, query: &str, headers: &HeaderMap, body: Option<&[u8]>) 
 struct FrontEcho(AtomicUsize);
 
 impl PlainHandler for FrontEcho {
+    fn has_route(&self, _: &Method, path: &str) -> bool {
+        path == FAST_PATH
+    }
+
     async fn answer(&self, request: &PlainHead, body: &[u8], _: &Caller) -> PlainOutcome {
-        if request.path() != FAST_PATH {
+        if !self.has_route(&request.method, request.path()) {
             return PlainOutcome::Declined;
         }
         self.0.fetch_add(1, Ordering::Relaxed);

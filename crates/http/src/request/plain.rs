@@ -54,12 +54,7 @@ impl PlainHead {
         let body_bytes = usize::try_from(body_bytes?).ok()?;
         let target = parts.uri.path_and_query()?.as_str();
         let has_length = parts.headers.contains_key(header::CONTENT_LENGTH);
-        let is_plain = parts.method
-            == if has_length {
-                Method::POST
-            } else {
-                Method::GET
-            }
+        let is_plain = parts.method == plain_method(has_length)
             && parts.version == Version::HTTP_11
             && parts.uri.authority().is_none()
             && body_bytes <= REQUEST_BYTES_MAX
@@ -117,19 +112,15 @@ impl PlainHead {
         else {
             return None;
         };
-        self.method = match (head.method?, head.version?) {
-            ("POST", 1) => Method::POST,
-            ("GET", 1) => Method::GET,
-            _ => return None,
-        };
         let target = head.path.filter(|target| is_plain_target(target))?;
         let is_length = |header: &&Header<'_>| header.name.eq_ignore_ascii_case("content-length");
         let mut lengths = head.headers.iter().filter(is_length);
-        self.body_bytes = match (lengths.next(), lengths.next()) {
-            (None, _) if self.method == Method::GET => 0,
-            (Some(only), None) if self.method == Method::POST => length(only.value)?,
-            _ => return None,
-        };
+        let stated = lengths.next();
+        self.method = plain_method(stated.is_some());
+        if self.method != head.method? || head.version? != 1 || lengths.next().is_some() {
+            return None;
+        }
+        self.body_bytes = stated.map_or(Some(0), |header| length(header.value))?;
         if head_bytes + self.body_bytes > REQUEST_BYTES_MAX {
             return None;
         }
@@ -141,6 +132,15 @@ impl PlainHead {
         self.path_bytes = target.bytes().take_while(|byte| *byte != b'?').count();
         self.bytes.extend_from_slice(&input[..head_bytes]);
         Some(())
+    }
+}
+
+/// The method of a plain request with or without `Content-Length`.
+fn plain_method(has_length: bool) -> Method {
+    if has_length {
+        Method::POST
+    } else {
+        Method::GET
     }
 }
 

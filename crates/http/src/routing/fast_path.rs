@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::http::{HeaderName, HeaderValue, Response, StatusCode, Version};
+use axum::http::{Method, Response, StatusCode, Version};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use http_body_util::Either;
@@ -63,10 +63,8 @@ pub(crate) trait PlainHandler {
     /// Answers a request of `caller`, or declines it without any effect.
     async fn answer(&self, request: &PlainHead, body: &[u8], caller: &Caller) -> PlainOutcome;
 
-    /// The header that names the service, for an [`PlainOutcome::Json`].
-    fn service_header(&self) -> Option<(HeaderName, HeaderValue)> {
-        None
-    }
+    /// Whether any request to this route may be answered.
+    fn has_route(&self, method: &Method, path: &str) -> bool;
 }
 
 impl FastPath {
@@ -131,8 +129,9 @@ impl FastPath {
 }
 
 impl PlainHandler for FastPath {
-    fn service_header(&self) -> Option<(HeaderName, HeaderValue)> {
-        self.routes.service_header()
+    fn has_route(&self, method: &Method, path: &str) -> bool {
+        let (route, _) = self.routes.inner.index.find(method, path);
+        route.fast.is_some()
     }
 
     async fn answer(&self, request: &PlainHead, body: &[u8], caller: &Caller) -> PlainOutcome {

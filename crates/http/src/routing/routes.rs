@@ -51,15 +51,6 @@ pub(super) struct Inner {
     pub(super) measures: Arc<RequestMetrics>,
 }
 
-/// The headers of every response that does not set them itself.
-pub(crate) const COMMON_HEADERS: [(HeaderName, &str); 3] = [
-    (header::SERVER, SERVER),
-    // Prevents MIME sniffing, because a tenant's name may look like HTML (Fetch, §3.6).
-    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-    // Without it, a cache may keep a count for as long as it likes (RFC 9111 §4.2.2).
-    (header::CACHE_CONTROL, "no-store"),
-];
-
 impl Routes {
     /// Creates routes that need no API keys, and have no fast path.
     pub(crate) fn new<S: Clone + Send + Sync + 'static>(table: RouteTable<S>, state: S) -> Self {
@@ -172,15 +163,24 @@ impl Routes {
         if caller.ends() {
             drain_body::close_after(response);
         }
-        for (name, value) in COMMON_HEADERS {
-            let entry = response.headers_mut().entry(name);
-            entry.or_insert(HeaderValue::from_static(value));
+        for (name, value) in self.common_headers() {
+            response.headers_mut().entry(name).or_insert(value);
         }
-        response.headers_mut().extend(self.service_header());
     }
 
-    pub(super) fn service_header(&self) -> Option<(HeaderName, HeaderValue)> {
-        crate::service_id::header(&self.inner.app.as_ref()?.service.borrow())
+    /// The headers of every response that does not set them itself.
+    pub(crate) fn common_headers(&self) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+        let fixed = [
+            (header::SERVER, SERVER),
+            // Prevents MIME sniffing, because a tenant's name may look like HTML (Fetch, §3.6).
+            (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+            // Without it, a cache may keep a count for as long as it likes (RFC 9111 §4.2.2).
+            (header::CACHE_CONTROL, "no-store"),
+        ];
+        let app = self.inner.app.as_ref();
+        let service = app.and_then(|app| crate::service_id::header(&app.service.borrow()));
+        let fixed = fixed.map(|(name, value)| (name, HeaderValue::from_static(value)));
+        fixed.into_iter().chain(service)
     }
 
     /// Answers a request that is refused before it reaches a route, and counts it.

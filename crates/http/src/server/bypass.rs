@@ -5,7 +5,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use axum::http::{HeaderValue, Request, Response};
+use axum::http::{Request, Response};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Either};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
@@ -17,7 +17,6 @@ use crate::connection::caller::Caller;
 use crate::request::plain::PlainHead;
 use crate::response::{ResponseBody, whole};
 use crate::routing::fast_path::{PlainHandler, PlainOutcome};
-use crate::routing::routes::COMMON_HEADERS;
 
 /// Answers a request of `caller`.
 pub(super) async fn answer(
@@ -29,17 +28,14 @@ pub(super) async fn answer(
     let (parts, rest) = request.into_parts();
     let mut body = PeekedBody { first: None, rest };
     if let Some(fast_path) = fast_path
+        && fast_path.has_route(&parts.method, parts.uri.path())
         && let Some(head) = PlainHead::of(&parts, body.size_hint().exact())
         && let Some(bytes) = body.peek_whole().await
     {
         match fast_path.answer(&head, bytes, caller).await {
             PlainOutcome::Json(json) => {
                 let mut response = whole(json).map(Either::Left);
-                let headers = response.headers_mut();
-                for (name, value) in COMMON_HEADERS {
-                    headers.insert(name, HeaderValue::from_static(value));
-                }
-                headers.extend(fast_path.service_header());
+                response.headers_mut().extend(routes.common_headers());
                 return Ok(response);
             }
             PlainOutcome::Response(response) => return Ok(*response),

@@ -17,11 +17,11 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::handover::Handover;
+use crate::Routes;
 use crate::connection::caller::Caller;
 use crate::request::plain::{Input, PlainHead, REQUEST_BYTES_MAX};
 use crate::response::JSON;
 use crate::routing::fast_path::{PlainHandler, PlainOutcome};
-use crate::routing::routes::COMMON_HEADERS;
 
 /// Maximum wait for a body after its head. Python's `http.client` writes them separately.
 pub(super) const BODY_WAIT_MAX: Duration = Duration::from_millis(100);
@@ -29,6 +29,7 @@ pub(super) const BODY_WAIT_MAX: Duration = Duration::from_millis(100);
 /// The front of one connection.
 pub(super) struct Front<'c, S, H> {
     pub stream: &'c mut S,
+    pub routes: &'c Routes,
     pub fast_path: &'c H,
     pub caller: &'c Caller,
     pub idle_timeout: Duration,
@@ -75,7 +76,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: PlainHandler> Front<'_, S, H> {
             let answer = self.fast_path.answer(&request, body, self.caller);
             let (body, closes) = match answer.await {
                 PlainOutcome::Json(json) => {
-                    head.set_json(json.len(), self.fast_path);
+                    head.set_json(json.len(), self.routes);
                     (json, false)
                 }
                 PlainOutcome::Response(response) => {
@@ -125,15 +126,12 @@ struct ResponseHead {
 
 impl ResponseHead {
     /// Encodes the head for status 200 and JSON, unless it is cached.
-    fn set_json(&mut self, body_bytes: usize, handler: &impl PlainHandler) {
+    fn set_json(&mut self, body_bytes: usize, routes: &Routes) {
         let now = SystemTime::now();
         let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         if self.cached_for != Some((second, body_bytes)) {
-            let headers = [(header::CONTENT_TYPE, JSON)]
-                .into_iter()
-                .chain(COMMON_HEADERS)
-                .map(|(name, value)| (name, HeaderValue::from_static(value)))
-                .chain(handler.service_header());
+            let json = (header::CONTENT_TYPE, HeaderValue::from_static(JSON));
+            let headers = [json].into_iter().chain(routes.common_headers());
             self.encode(StatusCode::OK, headers, now, body_bytes);
             self.cached_for = Some((second, body_bytes));
         }

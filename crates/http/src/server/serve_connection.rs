@@ -56,6 +56,7 @@ impl<H: PlainHandler> Serving<H> {
             Some(fast_path) => {
                 let front = Front {
                     stream: &mut stream,
+                    routes: &self.routes,
                     fast_path,
                     caller: &self.caller,
                     idle_timeout: self.idle_timeout,

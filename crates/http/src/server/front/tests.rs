@@ -189,7 +189,8 @@ async fn a_spend_has_the_same_outcome_on_both_paths() {
 
 #[tokio::test]
 async fn the_front_answers_posts_spends_and_counts_and_leaves_the_rest_whole() {
-    let fast_path = FastPath::of(&routes().await).expect("a coordinator");
+    let routes = routes().await;
+    let fast_path = FastPath::of(&routes).expect("a coordinator");
     let mut fast = Vec::from(["/items", "/events", "/readings"].map(|path| post(path, "", ITEM)));
     fast.push(post("/spend", "", SPEND));
     fast.push(without_body("GET", "/items/a%2Fb/count"));
@@ -207,6 +208,7 @@ async fn the_front_answers_posts_spends_and_counts_and_leaves_the_rest_whole() {
         let mut output = Vec::new();
         let front = Front {
             stream: &mut tokio::io::join(input.as_bytes(), &mut output),
+            routes: &routes,
             fast_path: &fast_path,
             caller: &Caller::default(),
             idle_timeout: IDLE,
