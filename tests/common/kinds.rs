@@ -55,14 +55,14 @@ pub fn changes() -> Vec<Change> {
         GroupKind::Ids => vec![post("an item", "/items", items("counted", 100, 1))],
         GroupKind::Sightings => vec![post("an event of a known id", "/events", event.clone())],
         GroupKind::Voids => vec![post("a voided item", "/voids", items("counted", 1, 1))],
-        GroupKind::ReadingIds => vec![post("a reading", "/readings", readings(100..101, 10, 0))],
-        GroupKind::Readings => vec![
+        GroupKind::ReadingIds => vec![
             post("a correction", "/readings", readings(0..1, 25, 1)),
             post(
                 "a voided reading",
                 "/readings/voids",
                 items("metered", 1, 1),
             ),
+            post("a reading", "/readings", readings(100..101, 10, 0)),
         ],
         // No reading is that old, so only the horizon itself differs.
         GroupKind::Horizon => vec![post(

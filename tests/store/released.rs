@@ -9,10 +9,7 @@ use std::path::{Path, PathBuf};
 use headcount_counter::apply;
 use headcount_counter::snapshot::{Part, SnapshotDecoder, SnapshotEncoder};
 use headcount_log::wire::{decode, encode};
-use headcount_model::{
-    Decimal, GroupName, ItemHash, ListEntry, ListOf, MeterQuestion, Order, TenantItems, TenantName,
-    Version,
-};
+use headcount_model::{Decimal, ItemHash, ListEntry, ListOf, MeterQuestion, Order, TenantItems, TenantName, Version, ReadingBatch};
 use headcount_replication::{Batch, BatchId, Epoch};
 use headcount_store::data_dir::{DataDir, ExpectedOwner};
 use headcount_store::disk::{BackupDir, BackupError, DiskOptions, DiskStore, RestoredDir};
@@ -181,6 +178,7 @@ fn a_snapshot_is_what_was_written() {
             Part::Keys { tenant, hashes } => {
                 *counts.entry(tenant.as_str().to_owned()).or_insert(0) += hashes.len() as u32;
             }
+            Part::Readings(_) => panic!("that release had no readings"),
             Part::End => {}
         }
     }
@@ -268,6 +266,7 @@ fn ingested(dir: &Path, name: &str) -> DiskStore {
         match part {
             Part::Head { position: head, .. } => position = Some(head),
             Part::Keys { tenant, hashes } => store.ingest(&tenant, &hashes).expect("taken"),
+            Part::Readings(readings) => store.ingest_readings(&readings).expect("taken"),
             Part::End => {
                 (store.finish_ingest(&position.take().expect("a head"), true)).expect("done")
             }
@@ -347,26 +346,19 @@ fn the_readings_of_a_snapshot_and_of_a_queued_batch_count_and_get_their_ids_late
     assert_eq!(list(&store, "wide").len(), 2 * 400);
 
     let batch = decode(&bytes("../a7edb554/batch.bin")).expect("decoded");
-    assert!(
-        encode(&batch) == bytes("../a7edb554/batch.bin"),
-        "the bytes of a batch"
-    );
+    // With another checksum, a counter would take a redelivery after its upgrade for a fork.
+    assert_eq!(batch.checksum(), 0x3fb5_8a46);
     assert_eq!(
         cost_and_ids(&mut store, &batch),
         ("142.5".to_owned(), vec![])
     );
 
     let outranked = Version::new((0, 1 << 42), &mut [("cost", 9.into())], &mut [("d", "x")]);
-    let repeat = TenantItems {
-        tenant: GroupName::of_reading(
-            tenant("acme").tenant(),
-            &outranked.expect("valid"),
-            Some("3"),
-        ),
-        hashes: [ItemHash::of_id("3")].into(),
-    };
-    let repeat = Batch::new(id(1), 1, vec![repeat]);
-    assert_eq!(encode(&repeat)[3], 6, "the version of the batch");
+    let mut repeat = ReadingBatch::new();
+    let outranked = outranked.expect("valid");
+    repeat.add(tenant("acme").tenant(), ItemHash::of_id("3"), "3", &outranked);
+    let repeat = Batch::of(id(1), 1, repeat.into());
+    assert_eq!(encode(&repeat)[3], 8, "the version of the batch");
     assert_eq!(decode(&encode(&repeat)).expect("decoded"), repeat);
     assert_eq!(
         cost_and_ids(&mut store, &repeat),

@@ -18,7 +18,7 @@ use headcount_coordinator::{
     Coordinator, CoordinatorOptions, LogState, MaintainOptions, Moving, Neighbour, ReportedState,
     Sentinels,
 };
-use headcount_log::wire::VERSION_RESERVATIONS;
+use headcount_log::wire::VERSION_READINGS;
 use headcount_log_amqp::{
     AcrossPartitions, AmqpLog, AmqpOptions, AmqpRole, Announcement, HeardNode, LogStatus,
     NamedCounters, Nodes, Presence, Role, SpendLock, confirmed, running_service,
@@ -371,7 +371,7 @@ fn neighbour(heard: &HeardNode) -> Option<Neighbour> {
         epoch,
         named: node.named.clone(),
         reaches: node.reaches.clone(),
-        knows_estimates: node.wire_version >= VERSION_RESERVATIONS,
+        knows_estimates: node.wire_version >= VERSION_READINGS,
     })
 }
 

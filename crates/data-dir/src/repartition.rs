@@ -23,7 +23,7 @@ use crate::partition_dirs::{
 use crate::repair::{refuse_finer, verify};
 use crate::stores::{open_local, open_reader, options};
 use crate::system::{new_epoch, raise_files_limit};
-use headcount_model::{ErasedTenants, Horizon, KEYS_FILE, Partition, Partitioning, TenantItems};
+use headcount_model::{ErasedTenants, Horizon, KEYS_FILE, Partition, Partitioning, TenantItems, GroupedItems, ReadingBatch};
 use headcount_replication::{BatchId, Origin};
 use headcount_store::data_dir::{Identity, LOCAL_COUNTER, ReadOnlyDir};
 use headcount_store::disk::{DiskReader, DiskStore};
@@ -241,15 +241,18 @@ fn copy_items(
         .map(|source| source.reader.committed().keys())
         .sum();
     let mut copied = Recount::default();
-    let mut copy = |group: &TenantItems| {
-        copied.add(group, (Partition(0), Partitioning::SINGLE));
-        let of_tenant = partitioning.of_tenant(group.tenant.as_str());
-        let mut parts = group
-            .hashes
-            .chunk_by(|one, next| of_tenant.of(one) == of_tenant.of(next));
-        parts.try_for_each(|hashes| {
-            stores[usize::from(of_tenant.of(&hashes[0]).0)].ingest(&group.tenant, hashes)
-        })
+    let whole = (Partition(0), Partitioning::SINGLE);
+    let mut copy = |items: GroupedItems| {
+        items.groups().iter().for_each(|it| copied.add(it, whole));
+        copied.add_readings(items.readings(), whole);
+        for (Partition(number), part) in items.split(partitioning) {
+            let store = &mut stores[usize::from(number)];
+            for group in part.groups() {
+                store.ingest(&group.tenant, &group.hashes)?;
+            }
+            store.ingest_readings(part.readings())?;
+        }
+        Ok::<_, StoreError>(())
     };
     let mut erased = ErasedTenants::default();
     let mut horizon = Horizon::NONE;
@@ -258,22 +261,28 @@ fn copy_items(
         horizon = horizon.max(source.reader.committed().horizon());
     }
     if !horizon.is_none() {
-        copy(&TenantItems::horizon(horizon, partitioning))?;
+        copy(vec![TenantItems::horizon(horizon, partitioning)].into())?;
     }
     for tenant in erased.iter() {
-        copy(&TenantItems::mark(tenant, partitioning))?;
+        copy(vec![TenantItems::mark(tenant, partitioning)].into())?;
     }
     let mut read = Recount::default();
     for source in sources {
         let expected = read.keys() + source.reader.committed().keys();
-        let keys = source.reader.snapshot()?.items;
-        for group in keys.chain(source.reader.readings_at(horizon)) {
+        for group in source.reader.snapshot()?.items {
             let group = group?;
             read.add(&group, source.part);
             let name = &group.tenant;
             if name.horizon().is_none() && !erased.contains(name.tenant().as_str()) {
-                copy(&group)?;
+                copy(vec![group].into())?;
             }
+            progress(read.keys(), all);
+        }
+        for readings in source.reader.readings_at(horizon) {
+            let readings = readings?;
+            read.add_readings(&readings, source.part);
+            let kept = readings.iter().filter(|it| !erased.contains(it.0.as_str()));
+            copy(ReadingBatch::from_iter(kept).into())?;
             progress(read.keys(), all);
         }
         refuse_if(read.misplaced > 0, &source.path, MISPLACED)?;

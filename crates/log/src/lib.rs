@@ -15,7 +15,7 @@ mod local;
 pub mod wire;
 
 pub use local::{LocalDeliveries, LocalLog, local};
-pub use wire::{batch_bytes, parts, tenant_bytes};
+pub use wire::{OVERHEAD_BYTES, batch_bytes, parts, tenant_bytes};
 
 use std::collections::BTreeSet;
 use std::future::Future;

@@ -1,7 +1,7 @@
 //! The encoding of a batch in the messages and queues of a log.
 //!
-//! Invariant: a batch has exactly one encoding, and no other bytes decode. Lengths, order, names
-//! and checksum are all checked, so a decoded batch equals the batch that was encoded.
+//! Invariant: lengths, order, names, readings and checksum are all checked, so a decoded batch is
+//! valid, and equals the batch that was encoded.
 //!
 //! All numbers are little-endian.
 //!
@@ -18,6 +18,7 @@
 //! | … its name, UTF-8; from version 3 on that of any group | 1 to 9,475 |
 //! | … number of hashes, at least 1 | 4 |
 //! | … the hashes | 12 each |
+//! | in version 8: the [packed readings](ReadingBatch::encode), at least one | 1 or more |
 //! | kind of the rest, see below | 1 |
 //! | for kinds 1, 2 and 3: number of ranges | 4 |
 //! | … per range: epoch, first and last sequence; at most 16,384 sequences in all | 32 |
@@ -33,16 +34,16 @@
 //!
 //! A batch has the lowest version that can express it, because a counter of an earlier release
 //! halts at a batch that it cannot decode: version 2 only for kind 3, version 3 only with events,
-//! version 4 only with voids or marks, version 5 only with readings, version 6 only with
-//! [extended](headcount_model::GroupName::is_extended) ones, version 7 only with a horizon,
-//! version 8 only with [provisional](headcount_model::GroupName::is_provisional) versions. Each
-//! of these is a hash in a [group of its kind](headcount_model::GroupName).
+//! version 4 only with voids or marks, version 7 only with a horizon. Each of these is a hash in a
+//! [group of its kind](headcount_model::GroupName). Version 8 is only for readings. Versions 5 to 7
+//! have them [as names](headcount_model::reading_name) among the groups, which is only decoded.
 
 use thiserror::Error;
 
 use headcount_model::{
-    FieldReader, GroupKind, ITEM_HASH_BYTES, ItemHash, ItemHashes, Malformed, OtherPartition,
-    SolePartition, TenantItems, first_kind, has_extended, has_provisional, has_readings,
+    FieldReader, GroupKind, GroupedItems, ITEM_HASH_BYTES, ItemHash, ItemHashes, Malformed,
+    OtherPartition, ReadingBatch, SolePartition, TenantItems, first_kind, group_named,
+    is_reading_name,
 };
 use headcount_replication::{
     Acceptance, Batch, BatchId, Completes, CounterName, Epoch, LOSSES_PER_RECORD_MAX, LossId,
@@ -63,21 +64,17 @@ const VERSION_EVENTS: u8 = 3;
 /// The format version of batches with voids, or with marks of erased tenants.
 const VERSION_DELETIONS: u8 = 4;
 
-/// The format version of batches with readings or their voids.
-const VERSION_READINGS: u8 = 5;
-
-/// The format version of batches with the ids of readings, or with readings beyond the limits of
-/// release 0.4.
-const VERSION_EXTENDED: u8 = 6;
+/// The first format version that has readings, as names.
+const VERSION_NAMED_READINGS: u8 = 5;
 
 /// The format version of batches with a horizon.
 const VERSION_HORIZON: u8 = 7;
 
-/// The format version of batches with the estimates or the releases of reservations.
-pub const VERSION_RESERVATIONS: u8 = 8;
+/// The format version of batches with readings. It is also the first that has reservations.
+pub const VERSION_READINGS: u8 = 8;
 
 /// The newest format version that this release decodes.
-pub const VERSION_READ_MAX: u8 = VERSION_RESERVATIONS;
+pub const VERSION_READ_MAX: u8 = VERSION_READINGS;
 
 /// The kinds of the part after the tenants.
 const KIND_NOTHING: u8 = 0;
@@ -112,8 +109,11 @@ pub enum BatchDecodeError {
 }
 
 /// Maximum size of an encoded batch of these items, in bytes.
-pub fn batch_bytes(tenants: &[TenantItems]) -> usize {
-    OVERHEAD_BYTES + tenants.iter().map(tenant_bytes).sum::<usize>()
+pub fn batch_bytes(items: &GroupedItems) -> usize {
+    let of_groups: usize = items.groups().iter().map(tenant_bytes).sum();
+    let of_readings: usize = items.readings().sizes().map(|size| size.bytes).sum();
+    let of_count = usize::from(of_readings > 0) * ReadingBatch::OVERHEAD_BYTES;
+    OVERHEAD_BYTES + of_groups + of_readings + of_count
 }
 
 impl From<Malformed> for BatchDecodeError {
@@ -125,15 +125,45 @@ impl From<Malformed> for BatchDecodeError {
 /// Size of a tenant's items in an encoded batch, in bytes.
 #[inline]
 pub fn tenant_bytes(items: &TenantItems) -> usize {
-    2 + items.tenant.bytes() + 4 + items.hashes.len() * ITEM_HASH_BYTES
+    2 + items.tenant.as_str().len() + 4 + items.hashes.len() * ITEM_HASH_BYTES
 }
 
-/// Splits `tenants` into parts that contain each item once, in the same order. Each part, encoded
-/// as a batch, has at most `bytes_max` bytes, unless it is a single item.
-pub fn parts(tenants: &[TenantItems], bytes_max: usize) -> Vec<Vec<TenantItems>> {
+/// Splits `items` into parts that contain each item once, in the same order. Each part, encoded as
+/// a batch, has at most `bytes_max` bytes, unless it is a single item.
+pub fn parts(items: &GroupedItems, bytes_max: usize) -> Vec<GroupedItems> {
+    let of_groups = parts_of_groups(items.groups(), bytes_max);
+    let mut parts = Vec::from_iter(of_groups.into_iter().map(GroupedItems::from));
+    let of_readings = parts_of_readings(items.readings(), bytes_max);
+    parts.extend(of_readings.into_iter().map(GroupedItems::from));
+    assert_eq!(
+        parts.iter().map(GroupedItems::len).sum::<usize>(),
+        items.len(),
+        "splitting must keep every item"
+    );
+    parts
+}
+
+fn parts_of_readings(readings: &ReadingBatch, bytes_max: usize) -> Vec<ReadingBatch> {
+    let room_max = bytes_max.saturating_sub(OVERHEAD_BYTES + ReadingBatch::OVERHEAD_BYTES);
+    let mut parts = Vec::<ReadingBatch>::new();
+    let mut room = 0;
+    for (reading, size) in readings.iter().zip(readings.sizes()) {
+        match parts.last_mut() {
+            Some(part) if size.bytes <= room => part.extend([reading]),
+            _ => {
+                parts.push(ReadingBatch::from_iter([reading]));
+                room = room_max;
+            }
+        }
+        room = room.saturating_sub(size.bytes);
+    }
+    parts
+}
+
+fn parts_of_groups(tenants: &[TenantItems], bytes_max: usize) -> Vec<Vec<TenantItems>> {
     let mut parts = Vec::new();
     let mut part = Vec::new();
-    let mut bytes = batch_bytes(&[]);
+    let mut bytes = OVERHEAD_BYTES;
     for group in tenants {
         let of_hashes = |hashes: &[_]| TenantItems {
             tenant: group.tenant.clone(),
@@ -145,7 +175,7 @@ pub fn parts(tenants: &[TenantItems], bytes_max: usize) -> Vec<Vec<TenantItems>>
             let room = bytes_max.saturating_sub(bytes + name_bytes) / ITEM_HASH_BYTES;
             if room == 0 && !part.is_empty() {
                 parts.push(std::mem::take(&mut part));
-                bytes = batch_bytes(&[]);
+                bytes = OVERHEAD_BYTES;
                 continue;
             }
             let (now, later) = rest.split_at(room.clamp(1, rest.len()));
@@ -158,26 +188,18 @@ pub fn parts(tenants: &[TenantItems], bytes_max: usize) -> Vec<Vec<TenantItems>>
     if !part.is_empty() {
         parts.push(part);
     }
-    let items = |group: &TenantItems| group.hashes.len();
-    assert_eq!(
-        parts.iter().flatten().map(items).sum::<usize>(),
-        tenants.iter().map(items).sum::<usize>(),
-        "splitting must keep every item"
-    );
     parts
 }
 
 /// The lowest format version that can express a batch with this content.
-fn version_for(items: &[TenantItems], acceptance: Option<&Acceptance>) -> u8 {
+fn version_for(items: &GroupedItems, acceptance: Option<&Acceptance>) -> u8 {
     let completes = acceptance.map(|accepted| &accepted.completes);
-    match first_kind(items) {
+    match first_kind(items.groups()) {
+        _ if !items.readings().is_empty() => VERSION_READINGS,
         GroupKind::Ids if matches!(completes, Some(Completes::Named(_))) => VERSION_NAMING,
         GroupKind::Ids => VERSION,
-        _ if has_provisional(items) => VERSION_RESERVATIONS,
         GroupKind::Horizon => VERSION_HORIZON,
-        _ if has_extended(items) => VERSION_EXTENDED,
-        GroupKind::ReadingIds | GroupKind::Readings => VERSION_READINGS,
-        _ if has_readings(items) => VERSION_READINGS,
+        GroupKind::ReadingIds => VERSION_NAMED_READINGS,
         GroupKind::Mark | GroupKind::Voids => VERSION_DELETIONS,
         GroupKind::Sightings => VERSION_EVENTS,
     }
@@ -185,10 +207,10 @@ fn version_for(items: &[TenantItems], acceptance: Option<&Acceptance>) -> u8 {
 
 /// Encodes a batch.
 pub fn encode(batch: &Batch) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(batch_bytes(batch.tenants()));
+    let mut bytes = Vec::with_capacity(batch_bytes(batch.items()));
     let id = batch.id();
     bytes.extend_from_slice(&MAGIC);
-    bytes.push(version_for(batch.tenants(), batch.acceptance()));
+    bytes.push(version_for(batch.items(), batch.acceptance()));
     bytes.extend_from_slice(&SolePartition::NUMBER.to_le_bytes());
     bytes.extend_from_slice(&id.epoch.0.to_le_bytes());
     bytes.extend_from_slice(&id.sequence.to_le_bytes());
@@ -200,6 +222,9 @@ pub fn encode(batch: &Batch) -> Vec<u8> {
         bytes.extend_from_slice(name);
         bytes.extend_from_slice(&(items.hashes.len() as u32).to_le_bytes());
         ItemHash::append_all(&items.hashes, &mut bytes);
+    }
+    if !batch.items().readings().is_empty() {
+        batch.items().readings().encode(&mut bytes);
     }
     encode_acceptance(batch.acceptance(), &mut bytes);
     let checksum = crc32fast::hash(&bytes);
@@ -230,21 +255,28 @@ pub fn decode(bytes: &[u8]) -> Result<Batch, BatchDecodeError> {
         return Err(BatchDecodeError::Malformed("invalid sequence"));
     }
     let accepted_at_ms = u64::from_le_bytes(fields.take()?);
-    let tenants = u32::from_le_bytes(fields.take()?);
-    let mut items: Vec<TenantItems> = Vec::new();
-    for _ in 0..tenants {
-        let (tenant, hashes) = fields.take_tenant()?;
-        if items.last().is_some_and(|last| last.tenant >= tenant) {
-            return Err(BatchDecodeError::Malformed(
-                "tenants not in ascending order",
-            ));
-        }
-        let hashes = match hashes {
-            [one] => ItemHashes::inline([ItemHash(*one)]),
-            // Collecting into a vector is faster, because its length is known.
-            many => ItemHashes::from_vec(many.iter().copied().map(ItemHash).collect()),
+    let mut names = Vec::<(&str, ItemHashes)>::new();
+    for _ in 0..u32::from_le_bytes(fields.take()?) {
+        names.push(fields.take_named()?);
+    }
+    if !names.is_sorted_by(|(one, _), (next, _)| one < next) {
+        return Err(BatchDecodeError::Malformed(
+            "tenants not in ascending order",
+        ));
+    }
+    if (VERSION_NAMED_READINGS..VERSION_READINGS).contains(&version)
+        && names.iter().any(|(name, _)| is_reading_name(name))
+    {
+        let items = with_named_readings(&names)?;
+        return match fields.0 {
+            [KIND_NOTHING] => Ok(Batch::of_names(id, accepted_at_ms, items, &names)),
+            _ => Err(BatchDecodeError::Malformed("more than readings")),
         };
-        items.push(TenantItems { tenant, hashes });
+    }
+    let groups = names.into_iter().map(|(name, hashes)| group(name, hashes));
+    let mut items = GroupedItems::from(groups.collect::<Result<Vec<_>, _>>()?);
+    if version == VERSION_READINGS {
+        items = items.with_readings(ReadingBatch::decode(&mut fields.0)?);
     }
     let acceptance = decode_acceptance(&mut fields)?;
     fields.end()?;
@@ -254,7 +286,7 @@ pub fn decode(bytes: &[u8]) -> Result<Batch, BatchDecodeError> {
         ));
     }
     match acceptance {
-        None => Ok(Batch::new(id, accepted_at_ms, items)),
+        None => Ok(Batch::of(id, accepted_at_ms, items)),
         Some(acceptance) if items.is_empty() => {
             Ok(Batch::accepting(id, accepted_at_ms, acceptance))
         }
@@ -262,6 +294,24 @@ pub fn decode(bytes: &[u8]) -> Result<Batch, BatchDecodeError> {
             "both items and a loss acceptance",
         )),
     }
+}
+
+fn group(name: &str, hashes: ItemHashes) -> Result<TenantItems, Malformed> {
+    group_named(name).map(|tenant| TenantItems { tenant, hashes })
+}
+
+/// The items of a batch of versions 5 to 7.
+fn with_named_readings(names: &[(&str, ItemHashes)]) -> Result<GroupedItems, Malformed> {
+    let mut groups = Vec::new();
+    let mut readings = ReadingBatch::new();
+    for (name, hashes) in names {
+        if is_reading_name(name) {
+            readings.add_named(name, hashes.iter().copied())?;
+        } else {
+            groups.push(group(name, hashes.clone())?);
+        }
+    }
+    Ok(GroupedItems::from(groups).with_readings(readings))
 }
 
 /// The bytes before the checksum, if they match it.
@@ -368,7 +418,7 @@ mod tests {
 
     use super::*;
     use headcount_model::{
-        GroupName, GroupedItems, Horizon, Partitioning, Quarter, TenantName, Version, item_count,
+        GroupName, Horizon, Partitioning, Quarter, TenantName, Version,
     };
     use headcount_replication::{COMPLETED_PER_RECORD_MAX, SEQUENCE_MAX};
 
@@ -380,6 +430,19 @@ mod tests {
     fn estimate() -> Version {
         let reading = Version::new((0, 5), &mut [("m", 1.into())], &mut [("d", "x")]);
         reading.and_then(|it| it.as_estimate(7)).expect("valid")
+    }
+
+    fn readings() -> impl Strategy<Value = ReadingBatch> {
+        let versions = vec![estimate(), estimate().release(), Version::void()];
+        let reading = ("[a-c]", "[0-9]?", prop::sample::select(versions));
+        prop::collection::vec(reading, 1..6).prop_map(|readings| {
+            let mut batch = ReadingBatch::new();
+            for (tenant, id, version) in readings {
+                let tenant = TenantName::new(&tenant).expect("valid");
+                batch.add(tenant.tenant(), ItemHash::of_id(&id), &id, &version);
+            }
+            batch
+        })
     }
 
     fn batches() -> impl Strategy<Value = Batch> {
@@ -396,36 +459,34 @@ mod tests {
                 None if kind == 0 => GroupName::of_mark(tenant.tenant()),
                 None if kind == 1 => tenant.voids(),
                 None if kind == 2 => GroupName::of_horizon(Horizon::at_ms(1 << 40)),
-                None if kind == 3 => GroupName::of_readings(tenant.tenant(), &estimate()),
-                None if kind == 4 => GroupName::of_readings(tenant.tenant(), &estimate().release()),
                 None => tenant.into(),
             },
             hashes: hashes.into(),
         });
         let id = (any::<u128>(), sequences());
-        (id, any::<u64>(), prop::collection::vec(items, 0..6)).prop_map(
-            |((epoch, sequence), accepted_at_ms, items)| {
+        let items = prop::collection::vec(items, 0..6);
+        (id, any::<u64>(), items, prop::option::weighted(0.3, readings())).prop_map(
+            |((epoch, sequence), accepted_at_ms, items, readings)| {
                 let id = BatchId {
                     epoch: Epoch(epoch),
                     sequence,
                 };
-                Batch::new(id, accepted_at_ms, items)
+                let items = GroupedItems::from(items).with_readings(readings.unwrap_or_default());
+                Batch::of(id, accepted_at_ms, items)
             },
         )
     }
 
-    /// The first version that has all kinds of these groups.
-    fn first_version(groups: &[TenantItems]) -> u8 {
-        let versions = groups.iter().map(|group| match group.tenant.kind() {
-            GroupKind::Readings if group.tenant.is_provisional() => 8,
+    /// The first version that has all kinds of these items.
+    fn first_version(items: &GroupedItems) -> u8 {
+        let versions = items.groups().iter().map(|group| match group.tenant.kind() {
             GroupKind::Horizon => 7,
             GroupKind::Mark | GroupKind::Voids => 4,
-            GroupKind::Readings if group.tenant.is_extended() => 6,
-            GroupKind::ReadingIds | GroupKind::Readings => 5,
+            GroupKind::ReadingIds => 5,
             GroupKind::Sightings => 3,
             GroupKind::Ids => 1,
         });
-        versions.max().unwrap_or(1)
+        (versions.chain(items.readings().iter().map(|_| 8)).max()).unwrap_or(1)
     }
 
     /// The counters that become complete, in all three forms.
@@ -483,7 +544,7 @@ mod tests {
             let bytes = encode(&batch);
             let tenants: usize = batch.tenants().iter().map(tenant_bytes).sum();
             prop_assert_eq!(bytes.len(), OVERHEAD_BYTES + tenants);
-            prop_assert_eq!(bytes[MAGIC.len()], first_version(batch.tenants()));
+            prop_assert_eq!(bytes[MAGIC.len()], first_version(batch.items()));
             prop_assert_eq!(decode(&bytes), Ok(batch));
         }
 
@@ -783,13 +844,13 @@ mod tests {
         #[test]
         fn parts_keep_the_time_of_each_event(batch in batches(), bytes_max in 0_usize..200) {
             let mut all = Vec::new();
-            for part in parts(batch.tenants(), bytes_max) {
-                let bytes = encode(&Batch::new(id(1), 0, part.clone()));
-                prop_assert!(bytes.len() <= bytes_max || item_count(&part) == 1);
+            for part in parts(batch.items(), bytes_max) {
+                let bytes = encode(&Batch::of(id(1), 0, part.clone()));
+                prop_assert!(bytes.len() <= bytes_max || part.len() == 1);
                 prop_assert_eq!(bytes[MAGIC.len()], first_version(&part));
-                all.extend_from_slice(decode(&bytes).expect("a batch").tenants());
+                all.push(decode(&bytes).expect("a batch").items().clone());
             }
-            prop_assert_eq!(Batch::new(batch.id(), batch.accepted_at_ms(), all), batch);
+            prop_assert_eq!(&GroupedItems::merge(all.into_iter()).0, batch.items());
         }
 
         /// A counter derives the id of an event in the partition of its batch.
@@ -799,9 +860,12 @@ mod tests {
             count in 2_u16..20,
         ) {
             let partitioning = Partitioning::new(count).expect("valid");
-            let posted = GroupedItems::from(batch.tenants().to_vec());
-            for (partition, part) in posted.split(partitioning) {
-                for TenantItems { tenant, hashes } in part.iter() {
+            for (partition, part) in batch.items().clone().split(partitioning) {
+                for (tenant, row) in part.readings().iter() {
+                    let of_tenant = partitioning.of_tenant(tenant.as_str());
+                    prop_assert_eq!(of_tenant.of(&row.hash), partition);
+                }
+                for TenantItems { tenant, hashes } in part.groups() {
                     for name in [tenant.tenant().as_str(), tenant.as_str()] {
                         let of_tenant = partitioning.of_tenant(name);
                         prop_assert!(hashes.iter().all(|hash| of_tenant.of(hash) == partition));
@@ -816,22 +880,22 @@ mod tests {
             bytes_max in 0_usize..3_000,
         ) {
             let groups = sizes.iter().enumerate().map(|(at, &size)| group(at, size));
-            let tenants: Vec<_> = groups.collect();
+            let tenants = GroupedItems::from(Vec::from_iter(groups));
             let parts = parts(&tenants, bytes_max);
             for part in &parts {
-                prop_assert!(batch_bytes(part) <= bytes_max || item_count(part) == 1);
+                prop_assert!(batch_bytes(part) <= bytes_max || part.len() == 1);
             }
             // No part has room for the first item of the next one, so there are no more parts than
             // needed.
             for two in parts.windows(2) {
                 let first_of_next = TenantItems {
-                    hashes: two[1][0].hashes[..1].into(),
-                    ..two[1][0].clone()
+                    hashes: two[1].groups()[0].hashes[..1].into(),
+                    ..two[1].groups()[0].clone()
                 };
-                let more = [two[0].as_slice(), &[first_of_next]].concat();
+                let more = [two[0].groups(), &[first_of_next]].concat().into();
                 prop_assert!(batch_bytes(&more) > bytes_max);
             }
-            prop_assert_eq!(GroupedItems::from(parts.concat()), tenants.into());
+            prop_assert_eq!(GroupedItems::merge(parts.into_iter()).0, tenants);
         }
     }
 }

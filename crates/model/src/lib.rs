@@ -10,11 +10,13 @@ pub mod plural;
 mod query;
 mod reading;
 mod removal;
+mod rows;
 
 pub use encoding::fields::*;
 pub use encoding::json::{from_hex, from_json_string};
 pub use encoding::json_writer::JsonWriter;
 pub use encoding::text::*;
+pub use encoding::varint::*;
 pub use items::group_name::*;
 pub use items::grouped_items::*;
 pub use items::grouper::*;
@@ -23,7 +25,6 @@ pub use items::look_up::*;
 pub use items::partition::*;
 pub use items::post_kind::*;
 pub use items::quarter::*;
-pub use items::reading_grouper::*;
 pub use query::growth::*;
 pub use query::tenant_range::*;
 pub use query::usage::*;
@@ -46,6 +47,12 @@ pub use reading::*;
 pub use removal::erased::*;
 pub use removal::horizon::*;
 pub use removal::purge::*;
+pub use rows::amounts;
+pub use rows::batch::*;
+pub use rows::builder::*;
+pub use rows::chunk::*;
+pub use rows::names::*;
+pub use rows::row::*;
 
 /// The file with the API keys of a service, in its data directory.
 pub const KEYS_FILE: &str = "KEYS";

@@ -75,7 +75,7 @@ pub struct Items {
     /// The errors of the items that were left out, in their order; see
     /// [`crate::Invalid::IsLeftOut`].
     pub left_out: Vec<ItemError>,
-    /// If the items are readings, each of them, in their order.
+    /// For each of the [readings](GroupedItems::readings), its place in the body.
     pub readings: Vec<PostedReading>,
 }
 

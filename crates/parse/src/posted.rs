@@ -1,4 +1,4 @@
-//! The readings of a body in the order in which they were sent, which their groups do not keep.
+//! Where each reading is in its body, and which corrections the body itself outranks.
 //!
 //! Invariant: only a reading with a rival is ranked. A rival has the same tenant and id, a meter in
 //! common, and a greater revision.
@@ -6,17 +6,13 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use headcount_model::{GroupName, ItemHash};
+use headcount_model::{ReadingBatch, meters_of};
 
 /// A valid reading of a body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PostedReading {
     /// Its index in the array or, in NDJSON, that of its line.
     pub index: usize,
-    /// Its tenant and version.
-    pub group: GroupName,
-    /// The hash of its id.
-    pub hash: ItemHash,
     /// For a correction, where the body has a greater revision of it.
     pub rival: Option<Rival>,
 }
@@ -30,46 +26,55 @@ pub enum Rival {
     Earlier,
 }
 
-/// Sets the rival of each of `corrections`, which are in the order of their body.
-pub(crate) fn find_rivals(mut corrections: Vec<&mut PostedReading>) {
-    corrections.sort_by_key(|reading| reading.hash);
-    for of_id in corrections.chunk_by_mut(|one, next| one.hash == next.hash) {
+/// Describes each of `readings`, whose indexes in their body are `places`.
+pub(crate) fn posted_readings(readings: &ReadingBatch, places: &[usize]) -> Vec<PostedReading> {
+    let slots = readings.chunk().slots();
+    let unranked = |&index: &usize| PostedReading { index, rival: None };
+    let mut posted = Vec::from_iter(places.iter().map(unranked));
+    let mut corrections = Vec::from_iter((0..slots.len()).filter(|at| slots[*at].revision > 0));
+    corrections.sort_by_key(|at| slots[*at].hash);
+    for of_id in corrections.chunk_by(|one, next| slots[*one].hash == slots[*next].hash) {
         if of_id.len() > 1 {
-            let rivals = rivals(of_id);
-            (of_id.iter_mut().zip(rivals)).for_each(|(reading, rival)| reading.rival = rival);
+            for (at, rival) in of_id.iter().zip(rivals(readings, of_id)) {
+                posted[*at].rival = rival;
+            }
         }
     }
+    posted
 }
 
-fn rivals<'r>(readings: &'r [&mut PostedReading]) -> Vec<Option<Rival>> {
-    let meters = |reading: &'r PostedReading| {
-        let tenant = reading.group.tenant().as_str();
-        reading.group.parts().into_iter().flat_map(move |parts| {
-            (parts.value_texts()).map(move |(meter, _)| ((tenant, meter), parts.revision))
-        })
+/// The rival of each of the readings with these ascending indexes, which have one hash.
+fn rivals(readings: &ReadingBatch, indexes: &[usize]) -> Vec<Option<Rival>> {
+    let meters = |at: usize| {
+        let (tenant, row) = readings.get(at);
+        meters_of(row.shape).map(move |meter| ((tenant.as_str(), meter), row.revision))
+    };
+    let content = |at: usize| {
+        let (tenant, row) = readings.get(at);
+        (tenant.as_str(), row.version())
     };
     // A spool may hold a reading twice. Both copies rank as the first.
     let mut first = HashMap::new();
     let mut winners = HashMap::new();
-    for reading in readings {
-        first.entry(&reading.group).or_insert(reading.index);
-        for (meter, revision) in meters(reading) {
-            let rank = (revision, Reverse(reading.index));
+    for &at in indexes {
+        first.entry(content(at)).or_insert(at);
+        for (meter, revision) in meters(at) {
+            let rank = (revision, Reverse(at));
             let winner = winners.entry(meter).or_insert(rank);
             *winner = rank.max(*winner);
         }
     }
-    let rival = |reading: &'r PostedReading| {
+    let rival = |&at: &usize| {
+        let own = first[&content(at)];
         let of_meter = |(meter, revision)| {
-            let (greatest, Reverse(index)) = winners[&meter];
-            let is_later = index > first[&reading.group];
-            (greatest > revision).then_some(if is_later {
+            let (greatest, Reverse(winner)) = winners[&meter];
+            (greatest > revision).then_some(if winner > own {
                 Rival::Later
             } else {
                 Rival::Earlier
             })
         };
-        meters(reading).filter_map(of_meter).max()
+        meters(at).filter_map(of_meter).max()
     };
-    readings.iter().map(|reading| rival(reading)).collect()
+    indexes.iter().map(rival).collect()
 }

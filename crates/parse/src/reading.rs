@@ -24,16 +24,13 @@ use crate::json::{Field, WrittenField, field_of_json, next_name};
 use crate::named::{checked_tenant, tenant_of};
 use crate::path::{PathSearch, look_all};
 use crate::plain::{PlainField, PlainScanner};
-use crate::posted::{PostedReading, find_rivals};
+use crate::posted::posted_readings;
 use crate::zoned::without_zone;
 use crate::{FieldNames, Items, Mapping, Reason};
 use headcount_calendar::parse_time_us;
-use headcount_model::{
-    CheckedTenant, DIMENSIONS_MAX, REVISION_MAX, ReadingError, ReadingGrouper, VALUES_MAX,
-    VersionDraft, normalize_marks,
-};
+use headcount_model::{CheckedTenant, DIMENSIONS_MAX, REVISION_MAX, ReadingError, ReadingBatchBuilder, VALUES_MAX, VersionDraft, normalize_marks, Decimal, GroupedItems};
 
-/// The greatest [weight](ReadingGrouper::weight) of the readings of a body.
+/// The greatest [weight](ReadingBatchBuilder::weight) of the readings of a body.
 const WEIGHT_MAX: usize = 48 << 20;
 
 const UNKNOWN: &str = "is not a field of a reading, which has tenant, id, time, values, dimensions \
@@ -65,9 +62,9 @@ pub(crate) struct ReadingParser<'r> {
     /// Whether all fields are in their usual places.
     is_usual: bool,
     /// The valid readings.
-    kept: ReadingGrouper,
-    /// The index of each kept reading, and whether its revision is above 0.
-    places: Vec<(usize, bool)>,
+    kept: ReadingBatchBuilder,
+    /// The index of each kept reading.
+    places: Vec<usize>,
     /// For each path of the mapping, whether a kept reading has it, even as a null.
     is_found: Vec<bool>,
 }
@@ -106,7 +103,7 @@ impl<'r> ReadingParser<'r> {
             rules,
             cloud_events: are_cloud_events.then(|| CloudEventParser::new(rules.clock().now)),
             is_usual: rules.is_strict() && !are_cloud_events,
-            kept: ReadingGrouper::default(),
+            kept: ReadingBatchBuilder::default(),
             places: Vec::new(),
             is_found: vec![false; rules.mapping.paths().count()],
         }
@@ -237,7 +234,7 @@ impl ReadingRules<'_> {
             faults.of_field(place, "time", &why);
             return None;
         }
-        let are_zeros = || amounts.iter().all(|(_, amount)| amount.is_zero());
+        let are_zeros = || amounts.iter().all(|(_, amount)| *amount == Decimal::ZERO);
         normalize_marks(revision, are_zeros, &mut texts);
         let rank = (revision, time_ms.unwrap_or(self.now_ms));
         let error = &match VersionDraft::new(rank, &mut amounts, &mut texts) {
@@ -372,14 +369,11 @@ impl ElementParser for ReadingParser<'_> {
         }
         let was_refused = faults.refuse_all();
         let kept = &mut self.kept;
-        let revision = (self.rules).version(fields, time_ms, (place, faults), |version| {
-            (!was_refused).then(|| {
-                kept.add(tenant, &id, version);
-                version.revision()
-            })
+        let added = (self.rules).version(fields, time_ms, (place, faults), |version| {
+            (!was_refused).then(|| kept.add(tenant, &id, version))
         });
-        if let Some(revision) = revision.flatten() {
-            self.places.push((place.index, revision > 0));
+        if added.flatten().is_some() {
+            self.places.push(place.index);
             for (is_found, field) in self.is_found.iter_mut().zip(&fields.mapped) {
                 *is_found |= !matches!(field, WrittenField::Missing);
             }
@@ -421,7 +415,7 @@ impl ElementParser for ReadingParser<'_> {
             name: missing.join(", ").into(),
             sign: Sign::Name,
         };
-        for (tenant, (index, _)) in self.kept.tenants().zip(&self.places) {
+        for (tenant, index) in self.kept.tenants().zip(&self.places) {
             let place = ItemLocation::alone(*index);
             faults.warn(Reason::MISSING_PATH, place, tenant, Some(&paths));
         }
@@ -433,19 +427,10 @@ impl ElementParser for ReadingParser<'_> {
     }
 
     fn into_items(self) -> Items {
-        let (groups, of_readings) = self.kept.finish();
-        let posted = |(group, &(index, _)): (usize, &(usize, bool))| PostedReading {
-            index,
-            group: groups[group].tenant.clone(),
-            hash: groups[group].hashes[0],
-            rival: None,
-        };
-        let mut readings = Vec::from_iter(of_readings.into_iter().zip(&self.places).map(posted));
-        let revised = (readings.iter_mut().zip(&self.places)).filter(|(_, (_, revised))| *revised);
-        find_rivals(revised.map(|(reading, _)| reading).collect());
+        let readings = self.kept.finish();
         Items {
-            readings,
-            ..groups.into()
+            readings: posted_readings(&readings, &self.places),
+            ..GroupedItems::from(readings).into()
         }
     }
 }

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Acceptance, Completes};
 use headcount_model::{
-    GroupedItems, ITEM_HASH_BYTES, ItemHash, NewBits, Partition, PostShares, SolePartition,
-    TenantItems, item_count,
+    GroupedItems, ITEM_HASH_BYTES, ItemHash, ItemHashes, NewBits, Partition, PostShares, SolePartition,
+    TenantItems,
 };
 
 /// Identifies one incarnation of a coordinator: a random 128-bit id, drawn at every start.
@@ -104,7 +104,31 @@ impl Batch {
     ///
     /// `accepted_at_ms` is the time of sealing, in milliseconds since the Unix epoch.
     pub fn new(id: BatchId, accepted_at_ms: u64, items: Vec<TenantItems>) -> Self {
-        Self::with_checksum(id, accepted_at_ms, items.into(), None)
+        Self::of(id, accepted_at_ms, items.into())
+    }
+
+    /// Like [`Self::new`], for items that are grouped already and may include readings.
+    pub fn of(id: BatchId, accepted_at_ms: u64, items: GroupedItems) -> Self {
+        Self::with_checksum(id, accepted_at_ms, items, None)
+    }
+
+    /// Like [`Self::of`], for a batch of an earlier format, in which all `items` had these `names`.
+    /// The batch keeps the checksum that it had there, which positions may have recorded.
+    pub fn of_names(
+        id: BatchId,
+        accepted_at_ms: u64,
+        items: GroupedItems,
+        names: &[(&str, ItemHashes)],
+    ) -> Self {
+        let names = names.iter().map(|(name, hashes)| (*name, &hashes[..]));
+        Self {
+            id,
+            accepted_at_ms,
+            checksum: sum_groups(&id, accepted_at_ms, items.len(), names).finish(),
+            items,
+            acceptance: None,
+            is_shared: false,
+        }
     }
 
     /// Makes a batch of the items of `posts`. Also returns which items belong to which post.
@@ -169,9 +193,14 @@ impl Batch {
         self.accepted_at_ms
     }
 
-    /// The groups of items, sorted by group name.
-    pub fn tenants(&self) -> &[TenantItems] {
+    /// All items of the batch.
+    pub fn items(&self) -> &GroupedItems {
         &self.items
+    }
+
+    /// The items other than readings, sorted by group name.
+    pub fn tenants(&self) -> &[TenantItems] {
+        self.items.groups()
     }
 
     /// CRC-32 of the whole content. Two batches with the same id and different checksums are a
@@ -188,7 +217,7 @@ impl Batch {
 
     /// The number of items in the batch, with duplicates.
     pub fn item_count(&self) -> usize {
-        item_count(&self.items)
+        self.items.len()
     }
 
     /// An empty bit set for marking new items; `None` unless the batch holds several posts. Only
@@ -201,24 +230,41 @@ impl Batch {
 fn checksum(
     id: &BatchId,
     accepted_at_ms: u64,
-    tenants: &[TenantItems],
+    items: &GroupedItems,
     acceptance: Option<&Acceptance>,
 ) -> u32 {
-    let mut crc = BufferedCrc::new(item_count(tenants));
-    crc.update(&SolePartition::NUMBER.to_le_bytes());
-    crc.update(&id.epoch.0.to_le_bytes());
-    crc.update(&id.sequence.to_le_bytes());
-    crc.update(&accepted_at_ms.to_le_bytes());
-    for group in tenants {
-        crc.update(&(group.tenant.as_str().len() as u64).to_le_bytes());
-        crc.update(group.tenant.as_str().as_bytes());
-        crc.update(&(group.hashes.len() as u64).to_le_bytes());
-        crc.update_hashes(&group.hashes);
+    let groups = items.groups().iter();
+    let groups = groups.map(|group| (group.tenant.as_str(), &group.hashes[..]));
+    let mut crc = sum_groups(id, accepted_at_ms, items.len(), groups);
+    if !items.readings().is_empty() {
+        let mut packed = Vec::new();
+        items.readings().encode(&mut packed);
+        crc.update(&packed);
     }
     if let Some(acceptance) = acceptance {
         sum_acceptance(acceptance, &mut crc);
     }
     crc.finish()
+}
+
+fn sum_groups<'g>(
+    id: &BatchId,
+    accepted_at_ms: u64,
+    items: usize,
+    groups: impl Iterator<Item = (&'g str, &'g [ItemHash])>,
+) -> BufferedCrc {
+    let mut crc = BufferedCrc::new(items);
+    crc.update(&SolePartition::NUMBER.to_le_bytes());
+    crc.update(&id.epoch.0.to_le_bytes());
+    crc.update(&id.sequence.to_le_bytes());
+    crc.update(&accepted_at_ms.to_le_bytes());
+    for (name, hashes) in groups {
+        crc.update(&(name.len() as u64).to_le_bytes());
+        crc.update(name.as_bytes());
+        crc.update(&(hashes.len() as u64).to_le_bytes());
+        crc.update_hashes(hashes);
+    }
+    crc
 }
 
 fn sum_acceptance(acceptance: &Acceptance, crc: &mut BufferedCrc) {

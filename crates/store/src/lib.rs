@@ -39,10 +39,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLockReadGuard;
 
-use headcount_model::{
-    AskedItems, FoundItems, GroupName, Growth, ItemHash, MeterAnswer, MeterQuestion, NewBits,
-    PurgeProgress, TenantItems, TenantName, TenantRange,
-};
+use headcount_model::{AskedItems, FoundItems, GroupName, Growth, ItemHash, MeterAnswer, MeterQuestion, NewBits, PurgeProgress, TenantItems, TenantName, TenantRange, Miss, ReadingBatch};
 use headcount_replication::{BatchId, BatchVerdict, KeptGeneration, Position};
 
 /// Disk space and memory that a store uses.
@@ -61,6 +58,30 @@ pub struct StoreStats {
     /// Readings since startup that had the revision and a meter of a known version, but other
     /// values or dimensions.
     pub conflicts: u64,
+}
+
+/// The outcome of [`Store::insert_readings`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InsertedReadings {
+    /// The number of ids that were absent.
+    pub new: u64,
+    /// Marks the first reading of each of those ids, by its index.
+    pub marks: NewBits,
+    /// The number of readings that change a record.
+    pub changed: u64,
+    /// The readings that may not take effect as sent, ascending by index, with the reasons.
+    pub misses: Vec<(usize, Miss)>,
+}
+
+impl InsertedReadings {
+    fn none_of(readings: &ReadingBatch) -> Self {
+        Self {
+            new: 0,
+            marks: NewBits::none_of(readings.len()),
+            changed: 0,
+            misses: Vec::new(),
+        }
+    }
 }
 
 /// A counter's store. One task owns it; any number of [`StoreReader`]s read its last commit.
@@ -108,8 +129,11 @@ pub trait Store: Send + 'static {
         marks: Option<&mut NewBits>,
     ) -> Result<u64, StoreError>;
 
-    /// Takes the readings of the last insert that may not take effect as sent, with the reasons.
-    fn take_misses(&mut self) -> Vec<(GroupName, ItemHash, headcount_model::Miss)>;
+    /// Inserts the ids of `readings` that are absent, and the readings that change a record.
+    ///
+    /// # Errors
+    /// The same as those of [`insert_all`](Self::insert_all).
+    fn insert_readings(&mut self, readings: &ReadingBatch) -> Result<InsertedReadings, StoreError>;
 
     /// Takes the number of corrections since the last call: inserted versions that changed or
     /// voided a known reading without a conflict.
@@ -159,6 +183,12 @@ pub trait Store: Send + 'static {
     /// [`StoreError::NoIngest`] when no ingest is open; other errors when the keys cannot be
     /// written or the seen-set cannot be read.
     fn ingest(&mut self, group: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError>;
+
+    /// Like [`ingest`](Self::ingest), for readings. Their ids are keys, and are ingested as such.
+    ///
+    /// # Errors
+    /// The same.
+    fn ingest_readings(&mut self, readings: &ReadingBatch) -> Result<(), StoreError>;
 
     /// Commits the write batch, as [`commit`](Self::commit) does. Then makes the ingested keys
     /// durable and visible, together with the union of the store's position and `position`. If
@@ -244,6 +274,10 @@ pub type GroupCount = (GroupName, u64);
 /// several parts. An error ends the iterator.
 pub type AllItems = Box<dyn Iterator<Item = Result<TenantItems, StoreError>> + Send>;
 
+/// The current versions of one commit's readings, and their voids: ascending by tenant, then by
+/// hash. The versions of an id are in one batch. An error ends the iterator.
+pub type AllReadings = Box<dyn Iterator<Item = Result<ReadingBatch, StoreError>> + Send>;
+
 /// All groups of one commit with their stored counts, ascending. An error ends the iterator.
 pub type AllCounts = Box<dyn Iterator<Item = Result<GroupCount, StoreError>> + Send>;
 
@@ -254,9 +288,8 @@ pub struct Snapshot {
     pub committed: CommittedState,
     /// The items that `committed` includes: exactly these, without duplicates.
     pub items: AllItems,
-    /// The current versions of its readings, and their voids: ascending by tenant, then by hash.
-    /// They do not count as keys of `committed`.
-    pub readings: AllItems,
+    /// Its readings, which do not count as keys of `committed`.
+    pub readings: AllReadings,
     /// Begins to read the counts, to compare them with the items.
     pub counts: Box<dyn FnOnce() -> Result<AllCounts, StoreError> + Send>,
 }
@@ -266,12 +299,17 @@ impl Snapshot {
     fn of_visible(
         committed: CommittedState,
         items: impl Iterator<Item = Result<TenantItems, StoreError>> + Send + 'static,
-        readings: impl Iterator<Item = Result<TenantItems, StoreError>> + Send + 'static,
+        readings: AllReadings,
         counts: impl FnOnce() -> Result<AllCounts, StoreError> + Send + 'static,
     ) -> Self {
         let erased = Arc::clone(committed.erased());
         let is_shown = move |read: &Result<TenantItems, _>| {
             !read.as_ref().is_ok_and(|group| erased.hides(&group.tenant))
+        };
+        let erased = Arc::clone(committed.erased());
+        let shown = move |all: ReadingBatch| {
+            let shown = all.iter().filter(|it| !erased.contains(it.0.as_str()));
+            shown.collect()
         };
         let erased = Arc::clone(committed.erased());
         let counts = move || {
@@ -282,8 +320,8 @@ impl Snapshot {
         };
         Self {
             committed,
-            items: Box::new(items.filter(is_shown.clone())),
-            readings: Box::new(readings.filter(is_shown)),
+            items: Box::new(items.filter(is_shown)),
+            readings: Box::new(readings.map(move |read| read.map(&shown))),
             counts: Box::new(counts),
         }
     }

@@ -14,11 +14,7 @@ use std::time::Instant;
 use hashbrown::HashSet;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-use headcount_model::{
-    AskedItems, FoundItems, GroupKind, GroupName, Growth, Horizon, ItemHash, MeterAnswer,
-    MeterQuestion, Miss, NewBits, PurgeProgress, TenantItems, TenantName, TenantRange, Usage,
-    UsageKind, UsageMeasure,
-};
+use headcount_model::{AskedItems, FoundItems, GroupName, Growth, Horizon, ItemHash, MeterAnswer, MeterQuestion, NewBits, PurgeProgress, TenantItems, TenantName, TenantRange, Usage, UsageKind, UsageMeasure, ReadingBatch};
 use headcount_replication::{BatchId, BatchVerdict, KeptGeneration, Position};
 
 use crate::disk::chunk::record::{ReadingRecord, RecordChange};
@@ -32,7 +28,7 @@ use crate::state::key_totals::KeyTotals;
 use crate::state::tenants::{TenantTable, TenantsCopy};
 use crate::usage::{MayContinue, Scan, UsageOf};
 use crate::{
-    AllCounts, CommittedState, KEY_BYTES, Key, PendingRead, Snapshot, Store, StoreError,
+    AllCounts, CommittedState, InsertedReadings, KEY_BYTES, Key, PendingRead, Snapshot, Store, StoreError,
     StoreReader, StoreStats, StoredCount, WriteBatch,
 };
 
@@ -44,11 +40,10 @@ pub struct MemoryStore {
     shared: Arc<Shared>,
     staged: WriteBatch,
     staged_keys: HashSet<Key>,
-    misses: Vec<(GroupName, ItemHash, Miss)>,
     corrections: u64,
     position: Position,
-    /// The keys of the open ingest.
-    ingest: Option<BTreeMap<GroupName, BTreeSet<ItemHash>>>,
+    /// The keys and the readings of the open ingest.
+    ingest: Option<(BTreeMap<GroupName, BTreeSet<ItemHash>>, ReadingBatch)>,
     /// Whether commits fail with [`StoreError::Full`].
     is_full: Arc<AtomicBool>,
 }
@@ -73,21 +68,6 @@ struct Items {
     tenants: TenantTable,
     keys: HashSet<Key>,
     readings: BTreeMap<(TenantName, ItemHash), ReadingRecord>,
-}
-
-/// Adds a reading to the record of its id. Returns whether the record changed.
-fn add_reading(
-    record: &mut ReadingRecord,
-    group: &GroupName,
-    hash: ItemHash,
-    horizon: Horizon,
-) -> bool {
-    group.reading().is_some_and(|(version, id)| {
-        let id = id
-            .filter(|id| ItemHash::of_id(id) == hash)
-            .unwrap_or_default();
-        record.accept(&version, id, horizon)
-    })
 }
 
 impl Items {
@@ -122,9 +102,11 @@ impl Items {
         self.tenants.totals(|_| true)
     }
 
-    fn add_reading(&mut self, group: &GroupName, hash: ItemHash, horizon: Horizon) {
-        let known = self.readings.entry((group.tenant().into(), hash));
-        add_reading(known.or_default(), group, hash, horizon);
+    fn add_readings(&mut self, readings: &ReadingBatch, horizon: Horizon) {
+        for (tenant, row) in readings.iter() {
+            let record = self.readings.entry((tenant.into(), row.hash)).or_default();
+            record.accept(&row.version(), row.id, horizon);
+        }
     }
 
     /// The meters of all readings, derived anew.
@@ -241,7 +223,6 @@ impl Default for MemoryStore {
             }),
             staged: WriteBatch::default(),
             staged_keys: HashSet::new(),
-            misses: Vec::new(),
             corrections: 0,
             position: Position::default(),
             ingest: None,
@@ -295,37 +276,12 @@ impl Store for MemoryStore {
         mut marks: Option<&mut NewBits>,
     ) -> Result<u64, StoreError> {
         let erased = Arc::clone(self.shared.committed.read().erased());
-        let horizon = self.shared.committed.read().horizon();
         let known = self.shared.items.read();
         let mut added = 0;
         let mut place = 0;
-        self.misses.clear();
         for items in items {
             if self.staged.drops(&erased, &items.tenant) {
                 place += items.hashes.len();
-                continue;
-            }
-            if items.kind() == GroupKind::Readings {
-                let horizon = horizon.max(self.staged.horizon());
-                for hash in &items.hashes {
-                    let id = (items.tenant.tenant().into(), *hash);
-                    let mut before = known.readings.get(&id).cloned().unwrap_or_default();
-                    let staged = self.staged.readings().iter();
-                    let staged = staged.filter(|reading| {
-                        (reading.0.ids(), reading.1) == (items.tenant.ids(), *hash)
-                    });
-                    staged
-                        .for_each(|(group, _)| _ = add_reading(&mut before, group, *hash, horizon));
-                    let miss = (items.tenant.version())
-                        .and_then(|version| before.versions.miss_at(&version, horizon));
-                    (self.misses).extend(miss.map(|miss| (items.tenant.clone(), *hash, miss)));
-                    let corrects = |version| is_correction(&before.versions, &version, miss);
-                    self.corrections += u64::from(items.tenant.version().is_some_and(corrects));
-                    if add_reading(&mut before, &items.tenant, *hash, horizon) {
-                        self.staged.add_reading(items.tenant.clone(), *hash);
-                        added += 1;
-                    }
-                }
                 continue;
             }
             let committed = known.tenants.number(items.tenant.as_str());
@@ -354,8 +310,35 @@ impl Store for MemoryStore {
         std::mem::take(&mut self.corrections)
     }
 
-    fn take_misses(&mut self) -> Vec<(GroupName, ItemHash, Miss)> {
-        std::mem::take(&mut self.misses)
+    fn insert_readings(&mut self, readings: &ReadingBatch) -> Result<InsertedReadings, StoreError> {
+        let erased = Arc::clone(self.shared.committed.read().erased());
+        let horizon = (self.shared.committed.read().horizon()).max(self.staged.horizon());
+        let mut inserted = InsertedReadings::none_of(readings);
+        for (index, (tenant, row)) in readings.iter().enumerate() {
+            let ids = GroupName::of_reading_ids(tenant);
+            if self.insert(&ids, &[row.hash])? > 0 {
+                inserted.new += 1;
+                inserted.marks.mark(index);
+            } else if self.staged.drops(&erased, &ids) {
+                continue;
+            }
+            let id = (tenant.into(), row.hash);
+            let mut record = (self.shared.items.read().readings.get(&id).cloned()).unwrap_or_default();
+            for (owner, staged) in self.staged.readings.iter() {
+                if (owner.as_str(), staged.hash) == (tenant.as_str(), row.hash) {
+                    record.accept(&staged.version(), staged.id, horizon);
+                }
+            }
+            let version = row.version();
+            let miss = record.versions.miss_at(&version, horizon);
+            inserted.misses.extend(miss.map(|miss| (index, miss)));
+            self.corrections += u64::from(is_correction(&record.versions, &version, miss));
+            if record.accept(&version, row.id, horizon) {
+                self.staged.readings.push(tenant, &row);
+                inserted.changed += 1;
+            }
+        }
+        Ok(inserted)
     }
 
     fn judge(&self, id: BatchId, checksum: u32) -> BatchVerdict {
@@ -384,9 +367,7 @@ impl Store for MemoryStore {
         let mut items = self.shared.items.write();
         items.keys.extend(self.staged_keys.drain());
         items.tenants.apply(&self.staged);
-        for (group, hash) in self.staged.readings() {
-            items.add_reading(group, *hash, committed.horizon());
-        }
+        items.add_readings(&self.staged.readings, committed.horizon());
         committed.apply(&self.staged, &items.tenants);
         let added = self.staged.added_by_name(&items.tenants);
         self.shared.growth.lock().add(added, Instant::now());
@@ -409,33 +390,35 @@ impl Store for MemoryStore {
     }
 
     fn begin_ingest(&mut self) -> Result<(), StoreError> {
-        self.ingest = Some(BTreeMap::new());
+        self.ingest = Some(Default::default());
         Ok(())
     }
 
     fn ingest(&mut self, group: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError> {
-        let ingest = self.ingest.as_mut().ok_or(StoreError::NoIngest)?;
+        let (ingest, _) = self.ingest.as_mut().ok_or(StoreError::NoIngest)?;
         if !hashes.is_empty() {
             ingest.entry(group.clone()).or_default().extend(hashes);
         }
         Ok(())
     }
 
+    fn ingest_readings(&mut self, readings: &ReadingBatch) -> Result<(), StoreError> {
+        let (_, ingest) = self.ingest.as_mut().ok_or(StoreError::NoIngest)?;
+        ingest.extend(readings.iter());
+        Ok(())
+    }
+
     fn finish_ingest(&mut self, position: &Position, complete: bool) -> Result<(), StoreError> {
-        let ingest = self.ingest.take().ok_or(StoreError::NoIngest)?;
+        let (ingest, readings) = self.ingest.take().ok_or(StoreError::NoIngest)?;
         self.check_space()?;
         self.commit()?;
         let mut committed = self.shared.committed.write();
         let mut items = self.shared.items.write();
         for (group, hashes) in &ingest {
-            committed.has_provisional |= group.is_provisional();
-            match group.kind() {
-                GroupKind::Readings => hashes
-                    .iter()
-                    .for_each(|hash| items.add_reading(group, *hash, committed.horizon())),
-                _ => committed.add_ingested(group, items.insert(group, hashes)),
-            }
+            committed.add_ingested(group, items.insert(group, hashes));
         }
+        committed.has_provisional |= readings.has_provisional();
+        items.add_readings(&readings, committed.horizon());
         if !committed.erased().is_empty() {
             committed.totals = items.remove(|group| committed.erased().hides(group));
         }
@@ -603,7 +586,7 @@ impl StoreReader for MemoryReader {
                         .excerpt(committed.erased()),
                 ],
             )
-            .into_groups(committed.horizon()),
+            .into_readings(committed.horizon()),
             counts: Box::new(counts),
         })
     }

@@ -6,7 +6,7 @@
 
 use crate::util::hash::{STORED_SEEDS, fold, name_hash};
 use crate::{GroupCount, Snapshot, StoreError, StoreReader};
-use headcount_model::{GroupKind, GroupName, Horizon, Partition, Partitioning, TenantItems};
+use headcount_model::{GroupKind, GroupName, Horizon, Partition, Partitioning, TenantItems, ReadingBatch, ItemHash, reading_name};
 
 /// A tenant with a stored count that is not the number of its stored items.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,21 +88,36 @@ impl Recount {
             GroupKind::Voids => self.voids += keys,
             GroupKind::Sightings => self.sightings += keys,
             GroupKind::ReadingIds => self.reading_ids += keys,
-            GroupKind::Readings => {}
             GroupKind::Ids => self.ids += keys,
         }
         self.items = self.ids.saturating_sub(self.voids);
         for hash in &items.hashes {
             self.misplaced += u64::from(of_tenant.of(hash) != partition);
-            if let GroupKind::Horizon | GroupKind::Mark = kind {
-                continue;
+            if !matches!(kind, GroupKind::Horizon | GroupKind::Mark) {
+                self.add_to_checksum(of_name, hash);
             }
-            let [a, b, c, d, rest @ ..] = hash.0;
-            let head = u64::from(u32::from_le_bytes([a, b, c, d]));
-            self.checksum = self
-                .checksum
-                .wrapping_add(fold(head ^ of_name, u64::from_le_bytes(rest)));
         }
+    }
+
+    /// Like [`Self::add`], for readings.
+    pub fn add_readings(
+        &mut self,
+        readings: &ReadingBatch,
+        (partition, partitioning): (Partition, Partitioning),
+    ) {
+        for (tenant, row) in readings.iter() {
+            let of_tenant = partitioning.of_tenant(tenant.as_str());
+            self.misplaced += u64::from(of_tenant.of(&row.hash) != partition);
+            let name = reading_name(tenant, &row);
+            self.add_to_checksum(name_hash(&name, STORED_SEEDS), &row.hash);
+        }
+    }
+
+    fn add_to_checksum(&mut self, of_name: u64, hash: &ItemHash) {
+        let [a, b, c, d, rest @ ..] = hash.0;
+        let head = u64::from(u32::from_le_bytes([a, b, c, d]));
+        let of_key = fold(head ^ of_name, u64::from_le_bytes(rest));
+        self.checksum = self.checksum.wrapping_add(of_key);
     }
 }
 
@@ -161,8 +176,8 @@ pub fn recount_part(
             });
         }
     }
-    for keys in readings {
-        report.add(&keys?, part);
+    for some in readings {
+        report.add_readings(&some?, part);
     }
     Ok(report)
 }

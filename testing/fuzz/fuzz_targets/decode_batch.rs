@@ -1,5 +1,5 @@
 //! Decodes arbitrary bytes as a batch from a queue: decoding never panics, and a batch that decodes
-//! has exactly one encoding.
+//! survives the round trip. Without readings, it has exactly one encoding.
 //!
 //! Each input is tried unchanged, and with its checksum corrected, because random input almost
 //! never has a valid checksum.
@@ -19,6 +19,10 @@ pub(crate) fn run(bytes: &[u8]) {
 
 fn check(bytes: &[u8]) {
     if let Ok(batch) = decode(bytes) {
-        assert_eq!(encode(&batch), bytes, "two encodings of one batch");
+        let again = encode(&batch);
+        if batch.items().readings().is_empty() {
+            assert_eq!(again, bytes, "two encodings of one batch");
+        }
+        assert_eq!(decode(&again).expect("decodes").items(), batch.items());
     }
 }

@@ -31,7 +31,7 @@ pub(crate) fn run(body: &[u8]) {
         }
         for items in [whole, partly].into_iter().flatten() {
             assert!(items.count <= ITEMS_MAX, "{} items", items.count);
-            let hashes: usize = items.tenants.iter().map(|group| group.hashes.len()).sum();
+            let hashes = items.tenants.len();
             assert_eq!(hashes, items.count, "as many hashes as items");
         }
     }

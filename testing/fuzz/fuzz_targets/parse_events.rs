@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use headcount_model::{GroupName, PostKind, item_count};
+use headcount_model::{GroupName, PostKind};
 use headcount_parse::{
     BodyFormat, BodySpec, Encoding, FieldNames, Invalid, Items, ParseError, parse, parse_binary,
 };
@@ -28,8 +28,8 @@ fn check(parse: impl Fn(Invalid<'_>) -> Result<Items, ParseError>) -> Option<usi
         assert_eq!(whole, partly, "all are valid");
     }
     let events = partly.ok()?;
-    assert_eq!(item_count(&events.tenants), events.count);
-    for group in events.tenants.iter() {
+    assert_eq!(events.tenants.len(), events.count);
+    for group in events.tenants.groups() {
         assert!(GroupName::new(group.tenant.as_str()).is_ok());
         let quarter = group.tenant.quarter().expect("an event has a time");
         assert!(TIMES.contains(&quarter.start_seconds()));

@@ -60,7 +60,7 @@ fn parsed(body: &[u8]) -> Option<Vec<(String, ItemHash)>> {
         let hashes = group.hashes.iter();
         hashes.map(|hash| (name.clone(), *hash)).collect::<Vec<_>>()
     };
-    let mut all: Vec<_> = items.tenants.iter().flat_map(of_group).collect();
+    let mut all: Vec<_> = items.tenants.groups().iter().flat_map(of_group).collect();
     all.sort_unstable();
     Some(all)
 }

@@ -3,9 +3,7 @@
 
 #![cfg_attr(not(test), no_main)]
 
-use headcount_model::{
-    Decimal, EntryKey, GroupName, Order, PageEnd, PostKind, Version, item_count,
-};
+use headcount_model::{Decimal, EntryKey, Order, PageEnd, PostKind, Version, ReadingBatch};
 use headcount_parse::{BodyFormat, BodySpec, Encoding, Invalid, Mapping, parse, structured};
 
 /// Maximum number of readings in a body; small, so that inputs reach the limit.
@@ -24,11 +22,13 @@ fn check(mapping: &Mapping, encoding: Encoding, body: &[u8]) {
     let partly = parse(Invalid::IsLeftOut(&mut |_| true));
     assert!(whole.is_err() || whole == partly, "all are valid");
     let Ok(readings) = partly else { return };
-    assert_eq!(item_count(&readings.tenants), readings.count);
-    for group in readings.tenants.iter().map(|items| &items.tenant) {
-        assert_eq!(GroupName::new(group.as_str()).as_ref(), Ok(group));
-        assert!(group.version().is_some_and(|version| !version.is_void()));
-    }
+    let batch = readings.tenants.readings();
+    assert_eq!(batch.len(), readings.count);
+    assert!(batch.iter().all(|(_, row)| !row.is_void()));
+    // Only valid readings decode.
+    let mut packed = Vec::new();
+    batch.encode(&mut packed);
+    assert_eq!(ReadingBatch::decode(&mut &packed[..]).as_ref(), Ok(batch));
 }
 
 pub(crate) fn run(body: &[u8]) {

@@ -6,10 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headcount_model::{
-    Decimal, GroupName, ItemHash, LimitMeasure, MeterQuestion, Scope, TenantItems, TenantName,
-    TotalsOf, Version,
-};
+use headcount_model::{Decimal, ItemHash, LimitMeasure, MeterQuestion, Scope, TenantItems, TenantName, TotalsOf, Version, ReadingBatch};
 use headcount_store::disk::sim_disk::SimDisk;
 use headcount_store::disk::{DiskOptions, DiskReader, DiskStore};
 use headcount_store::{Store, StoreReader};
@@ -164,11 +161,9 @@ pub fn totals_beside_a_writer() {
     });
     for number in 0..READINGS {
         let version = Version::new((0, number), &mut [("m", 1.into())], &mut [("d", "x")]);
-        let group = GroupName::of_reading(tenant.tenant(), &version.expect("valid"), None);
-        for group in [group.ids(), group] {
-            let added = store.insert(&group, &[item(number)]);
-            added.expect("inserted");
-        }
+        let mut readings = ReadingBatch::new();
+        readings.add(tenant.tenant(), item(number), "", &version.expect("valid"));
+        store.insert_readings(&readings).expect("inserted");
         store.commit().expect("committed");
         if number == READINGS / 2 {
             store.purge_readings().expect("begun");

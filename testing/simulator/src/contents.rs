@@ -138,7 +138,7 @@ pub(crate) fn lookup(store: &DiskReader) -> impl Fn(&GroupName, &str) -> Option<
         };
         match group.kind() {
             GroupKind::Horizon => Some(group.horizon() <= Some(store.committed().horizon())),
-            GroupKind::Mark | GroupKind::ReadingIds | GroupKind::Readings => Some(false),
+            GroupKind::Mark | GroupKind::ReadingIds => Some(false),
             GroupKind::Voids => is_voided(),
             GroupKind::Sightings => {
                 let all = sightings.get_or_init(|| keys_up_to(store, GroupKind::Sightings));

@@ -13,6 +13,7 @@ use crate::plan::Plan;
 use headcount_checker::READ_TURNS;
 use headcount_store::StoreReader;
 use headcount_store::disk::{count_orphans, is_ledger_right};
+use headcount_model::{ReadingBatch};
 
 /// The longest pause between two requests of a client, in milliseconds.
 const PAUSE_MS: u64 = 600;
@@ -116,7 +117,8 @@ pub(crate) async fn is_settled(cluster: &SimCluster, coordinators: usize) -> Res
         let versions = store
             .snapshot()
             .and_then(|snapshot| snapshot.readings.collect::<Result<Vec<_>, _>>());
-        let versions = versions.map_err(|error| error.to_string())?;
+        let parts = versions.map_err(|error| error.to_string())?;
+        let versions = ReadingBatch::from_iter(parts.iter().flat_map(ReadingBatch::iter));
         if !matches!(
             (is_ledger_right(&store), count_orphans(&store)),
             (Ok(true), Ok(0))

@@ -52,9 +52,12 @@ fn restored_from(source: &DiskReader) -> Result<SimDisk, StoreError> {
     let snapshot = source.snapshot()?;
     let mut store = disk.open(DISK)?;
     store.begin_ingest()?;
-    for group in snapshot.items.chain(snapshot.readings) {
+    for group in snapshot.items {
         let group = group?;
         store.ingest(&group.tenant, &group.hashes)?;
+    }
+    for readings in snapshot.readings {
+        store.ingest_readings(&readings?)?;
     }
     store.finish_ingest(snapshot.committed.position(), true)?;
     store.close()?;

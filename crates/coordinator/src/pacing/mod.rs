@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::Coordinator;
 use crate::write::batcher::gathered_bytes;
 use backlog::{MilestoneProgress, PostBacklog, Priority, WaitKey};
-use headcount_model::{GroupedItems, TenantItems, item_count};
+use headcount_model::{GroupedItems};
 use headcount_replication::Sequence;
 use headcount_runtime::supervisor::{Ended, Task};
 use headcount_telemetry as telemetry;
@@ -91,15 +91,12 @@ impl Pacer {
     /// Returns `None` for a single item. Such posts cost the coordinator more than the counters, so
     /// they build no backlog.
     pub(crate) fn paced(&self, items: &GroupedItems) -> Option<Paced<'_>> {
-        (item_count(items) > 1).then(|| self.paced_groups(items.iter()))
+        (items.len() > 1).then(|| self.paced_bytes(gathered_bytes(items)))
     }
 
-    /// Like [`Self::paced`], for any groups.
-    pub(crate) fn paced_groups<'g>(
-        &self,
-        groups: impl Iterator<Item = &'g TenantItems>,
-    ) -> Paced<'_> {
-        let bytes = groups.map(gathered_bytes).sum::<usize>() as u64 * self.inflation;
+    /// Like [`Self::paced`], for any items of these [bytes](gathered_bytes).
+    pub(crate) fn paced_bytes(&self, bytes: usize) -> Paced<'_> {
+        let bytes = bytes as u64 * self.inflation;
         let is_small = bytes <= SMALL_BYTES_MAX;
         let lane = if is_small { &self.small } else { &self.large };
         Paced {

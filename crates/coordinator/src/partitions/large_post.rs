@@ -3,24 +3,37 @@
 //!
 //! Invariant: the post is admitted once, and acknowledged only after its last part, with a token
 //! that covers all parts. Once a part is durable, the post is not reported as rejected.
+//!
+//! A retry, a correction or a void of a reading that is on disk costs twenty times as much as a new
+//! reading, and a retry looks like one. So a single node first asks its store about a sample.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::PartitionedCoordinator;
 use super::write::{AdmittedShare, WHOLE_ITEMS_MAX, count_rejected, may_hold};
 use crate::pacing::Pacer;
 use crate::pacing::backlog::WAIT_MAX;
 use crate::write::admission::Submitter;
-use crate::write::batcher::gathered_bytes;
+use crate::write::batcher::{gathered_bytes, reading_bytes};
 use crate::{WriteError, WriteReceipt};
-use headcount_model::{GroupKind, GroupedItems, Partition, item_count};
+use headcount_log::tenant_bytes;
+use headcount_model::{GroupedItems, MeterQuestion, Partition, ReadingBatch};
+use headcount_rpc::{ListedQuery, MeterQuery, ReadRequirement};
 use headcount_runtime::workers::off_workers_if;
 
 /// The most items that a worker divides, in about a millisecond.
 const SHORT_ITEMS_MAX: usize = 10_000;
+
+/// The readings of a post about which the store is asked, and how long it may take to answer.
+const SAMPLE_READINGS: usize = 64;
+const SAMPLE_TIMEOUT: Duration = Duration::from_millis(100);
+/// What a lookup on disk counts as. A batch of the default size then takes about 20 ms to commit.
+const LOOKUP_BYTES: usize = 2_560;
+/// The fewest such readings of a part, whatever the size of a batch.
+const LOOKUPS_MIN: usize = 250;
 
 /// The items of a post that are appended at the same time, by partition.
 type Part = Vec<AdmittedShare>;
@@ -35,8 +48,10 @@ impl PartitionedCoordinator {
         timeout: Duration,
         pacer: Option<&Pacer>,
     ) -> Result<WriteReceipt, WriteError> {
-        let is_long = item_count(&items) > SHORT_ITEMS_MAX;
-        let parts = off_workers_if(is_long, || self.admit_in_parts(submitter, items));
+        let is_long = items.len() > SHORT_ITEMS_MAX;
+        let lookup_bytes = self.lookup_bytes(items.readings()).await;
+        let admit = || self.admit_in_parts(submitter, items, lookup_bytes);
+        let parts = off_workers_if(is_long, admit);
         let mut parts = parts.inspect_err(count_rejected)?.into_iter();
         let paced_until = Instant::now() + WAIT_MAX;
         let mut earlier = None;
@@ -49,7 +64,7 @@ impl PartitionedCoordinator {
             let part = parts.next().unwrap_or_default();
             let is_last = parts.len() == 0;
             let appended = if let Some(pacer) = pacer {
-                let mut paced = pacer.paced_groups(part.iter().flat_map(|it| it.items.iter()));
+                let mut paced = pacer.paced_bytes(part.iter().map(|it| gathered_bytes(&it.items)).sum());
                 // After any part but the last, even a wait for the answer holds the post's memory.
                 paced.wait_max = if is_last || may_hold(&part) {
                     paced_until.saturating_duration_since(Instant::now())
@@ -68,17 +83,50 @@ impl PartitionedCoordinator {
         }
     }
 
+    /// What the lookups on disk add to the mean reading, in bytes of a batch. 0 in a cluster, where
+    /// no post waits for a store.
+    async fn lookup_bytes(&self, readings: &ReadingBatch) -> usize {
+        if readings.is_empty() || !self.part(Partition(0)).inner.writer.tells_new {
+            return 0;
+        }
+        let sample = (0..SAMPLE_READINGS).map(|at| {
+            let (tenant, row) = readings.get(at * readings.len() / SAMPLE_READINGS);
+            (tenant.into(), row.hash)
+        });
+        let query = MeterQuery {
+            question: MeterQuestion::Flushed(sample.collect()),
+            key: None,
+        };
+        let mut flushed = 0;
+        for part in self.parts() {
+            for member in part.inner.members.member_set().iter() {
+                let nothing = ReadRequirement::default();
+                let answer = timeout(SAMPLE_TIMEOUT, query.ask(&*member.replica, &nothing)).await;
+                flushed += answer.into_iter().flatten().map(|it| it.value.flushed).sum::<usize>();
+            }
+        }
+        // A filter errs now and then, and that must not cut a post of new readings.
+        let flushed = if flushed > 1 { flushed } else { 0 };
+        LOOKUP_BYTES * flushed.min(SAMPLE_READINGS) / SAMPLE_READINGS
+    }
+
     /// Admits a post, and cuts it into at least one part.
     fn admit_in_parts(
         &self,
         submitter: Submitter,
         items: GroupedItems,
+        lookup_bytes: usize,
     ) -> Result<Vec<Part>, WriteError> {
-        let parts_max = item_count(&items).div_ceil(WHOLE_ITEMS_MAX);
+        let part_items_min = match lookup_bytes {
+            0 => WHOLE_ITEMS_MAX,
+            _ => LOOKUPS_MIN,
+        };
+        let parts_max = items.len().div_ceil(part_items_min);
         let options = &self.part(Partition(0)).inner.writer.options;
-        let fits = items.iter().map(gathered_bytes).sum::<usize>() <= options.batch_bytes_max;
-        // The readings of a post share their memory, so no part frees any.
-        let has_readings = items.iter().any(|it| it.kind() == GroupKind::Readings);
+        let bytes = gathered_bytes(&items) + lookup_bytes * items.readings().len();
+        let fits = bytes <= options.batch_bytes_max;
+        // A post keeps its readings for its answer, so no part frees their memory.
+        let has_readings = !items.readings().is_empty();
         let admitted = self.admit(submitter, items)?;
         if fits {
             return Ok(vec![admitted]);
@@ -88,10 +136,11 @@ impl PartitionedCoordinator {
         let mut parts = Vec::<Part>::new();
         for mut share in admitted {
             let items = std::mem::take(&mut share.items);
-            let count = item_count(&items);
-            let mut cut = items.cut(gathered_bytes, bytes_max, parts_max);
+            let count = items.len();
+            let weigh = |size| reading_bytes(size) + lookup_bytes;
+            let mut cut = items.cut(tenant_bytes, weigh, bytes_max, parts_max);
             assert_eq!(
-                cut.iter().map(|part| item_count(part)).sum::<usize>(),
+                cut.iter().map(GroupedItems::len).sum::<usize>(),
                 count,
                 "each item of a post must be in one part"
             );

@@ -13,7 +13,7 @@ use crate::pacing::backlog::Priority;
 use crate::pacing::{Paced, Pacer};
 use crate::write::admission::{Submitter, Ticket};
 use crate::{Sender, WriteError, WriteReceipt};
-use headcount_model::{GroupedItems, Partition, item_count};
+use headcount_model::{GroupedItems, Partition};
 use headcount_replication::{Epoch, Token, TokenEntries};
 use headcount_telemetry as telemetry;
 
@@ -103,7 +103,7 @@ impl PartitionedCoordinator {
         pacer: Option<&Pacer>,
     ) -> Result<WriteReceipt, WriteError> {
         // Boxed, because these futures would enlarge the future of every post.
-        if item_count(&items) > WHOLE_ITEMS_MAX {
+        if items.len() > WHOLE_ITEMS_MAX {
             return Box::pin(self.write_large(submitter, items, timeout, pacer)).await;
         }
         if let Some(paced) = pacer.and_then(|pacer| pacer.paced(&items)) {

@@ -270,8 +270,10 @@ impl<B: Backend> Spends<B> {
         for waiting in &mut *turn {
             waiting.ticket = None;
         }
-        let readings = draft.items.iter().filter_map(|it| it.tenant.parts());
-        let deadline_ms = readings.filter_map(|it| it.release_at_ms()).min();
+        let readings = draft.items.readings().chunk().rows();
+        let estimates = readings.filter(|row| row.precedence().is_provisional());
+        let deadlines = estimates.filter_map(|row| row.version().parts().release_at_ms());
+        let deadline_ms = deadlines.min();
         let sender = turn[0].spender.sender;
         let write = |items| self.backend.coordinator().write_turn(sender, items);
         let written = match draft.tenure {

@@ -12,10 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::backend::Backend;
 use super::turn::SpendError;
-use headcount_model::{
-    GroupName, Horizon, ListEntry, ListOf, MeterAnswer, MeterQuestion, Order, Quarter,
-    RESERVED_DIMENSION, RESERVING_TENANTS_MAX, TenantItems, TenantName, TenantSpan,
-};
+use headcount_model::{Horizon, ListEntry, ListOf, MeterAnswer, MeterQuestion, Order, Quarter, RESERVED_DIMENSION, RESERVING_TENANTS_MAX, TenantName, TenantSpan, ReadingBatch};
 use headcount_runtime::clock::now_ms;
 
 /// The shortest time between two sweeps.
@@ -207,15 +204,14 @@ impl<B: Backend> Pass<'_, B> {
 }
 
 /// The releases of the entries that are overdue at `now_ms`, and the earliest other deadline.
-fn releases_of(tenant: &TenantName, entries: &[ListEntry], now_ms: u64) -> (Vec<TenantItems>, u64) {
-    let mut releases = Vec::new();
+fn releases_of(tenant: &TenantName, entries: &[ListEntry], now_ms: u64) -> (ReadingBatch, u64) {
+    let mut releases = ReadingBatch::new();
     let mut next_ms = NEVER;
     for entry in entries {
         match entry.version.parts().release_at_ms() {
-            Some(deadline_ms) if deadline_ms <= now_ms => releases.push(TenantItems {
-                tenant: GroupName::of_readings(tenant.tenant(), &entry.version.release()),
-                hashes: [entry.hash].into(),
-            }),
+            Some(deadline_ms) if deadline_ms <= now_ms => {
+                releases.add(tenant.tenant(), entry.hash, "", &entry.version.release());
+            }
             Some(deadline_ms) => next_ms = next_ms.min(deadline_ms),
             None => {}
         }

@@ -120,9 +120,8 @@ impl Log for Store {
         sleep(delay).await;
         let mut stored = self.0.lock();
         stored.failure.take().map_or(Ok(()), Err)?;
-        for group in batch.tenants() {
-            let (version, _) = group.tenant.reading().expect("a reading");
-            stored.readings.insert(group.hashes[0], version);
+        for (_, row) in batch.items().readings().iter() {
+            stored.readings.insert(row.hash, row.version());
         }
         Ok(None)
     }
@@ -552,9 +551,9 @@ fn each_spend_of_a_turn_chooses_whether_its_id_is_stored() {
         unlimited("both", true),
     ];
     let (_, items) = super::turn::decide(Default::default(), &spends.each_ref());
-    let texts = items.iter().filter_map(|group| group.tenant.reading()?.1);
-    assert_eq!(texts.collect::<BTreeSet<_>>(), ["both", "text"].into());
-    let hashes = items.iter().flat_map(|group| group.hashes.iter());
+    let texts = items.readings().chunk().rows().map(|row| row.id);
+    assert_eq!(texts.collect::<BTreeSet<_>>(), ["", "both", "text"].into());
+    let hashes = items.readings().chunk().rows().map(|row| row.hash);
     assert_eq!(hashes.collect::<BTreeSet<_>>().len(), 3);
 }
 

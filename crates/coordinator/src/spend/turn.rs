@@ -9,7 +9,7 @@ use super::decide::{Decision, TurnState};
 use super::limit::{Spend, scope_bytes};
 use crate::plan::PlanError;
 use crate::{ReadError, WriteError};
-use headcount_model::{GroupName, GroupedItems, TenantItems};
+use headcount_model::{GroupedItems, ReadingBatch};
 use headcount_replication::Token;
 use headcount_rpc::messages::SpendVerdict;
 
@@ -81,18 +81,15 @@ pub(super) fn fitting(spends: &[&Spend]) -> usize {
 /// versions of repeats, which the repeats' tokens must cover.
 pub(super) fn decide(mut state: TurnState, spends: &[&Spend]) -> (Vec<Decision>, GroupedItems) {
     let mut decisions = Vec::new();
-    let mut items = Vec::new();
+    let mut items = ReadingBatch::new();
     let mut appended = HashSet::new();
     for spend in spends {
         let decision = state.decide(spend);
         if let SpendVerdict::Admitted | SpendVerdict::Repeat = decision.verdict {
-            let id = spend.keeps_id.then_some(spend.id.as_str());
+            let id = if spend.keeps_id { spend.id.as_str() } else { "" };
             for (_, version) in state.counting(spend) {
                 if appended.insert((spend.hash, id, version.clone())) {
-                    items.push(TenantItems {
-                        tenant: GroupName::of_reading(spend.tenant.tenant(), version, id),
-                        hashes: [spend.hash].into(),
-                    });
+                    items.add(spend.tenant.tenant(), spend.hash, id, version);
                 }
             }
         }

@@ -10,7 +10,7 @@ use headcount_model::{GroupedItems, Miss, MissedReading};
 
 const APPEND_TIME: Duration = Duration::from_secs(1);
 
-/// A log with room for some batches. It reports an item as new once, and as a miss afterwards.
+/// A log with room for some batches. It reports a reading as new once, and as a miss afterwards.
 #[derive(Clone, Default)]
 struct Disk {
     batches: Arc<Mutex<Vec<Arc<Batch>>>>,
@@ -25,15 +25,17 @@ impl Log for Disk {
             return Err(AppendError::Full("the disk".into()));
         }
         let mut new = NewItems::default();
-        for group in batch.tenants() {
-            for &hash in &group.hashes {
-                if self.known.lock().insert(hash) {
-                    new.count += 1;
-                } else {
-                    let group = group.tenant.clone();
-                    let miss = Miss::Voided;
-                    new.misses.push((0, MissedReading { group, hash, miss }));
-                }
+        for (tenant, row) in batch.items().readings().iter() {
+            if self.known.lock().insert(row.hash) {
+                new.count += 1;
+            } else {
+                let missed = MissedReading {
+                    tenant: tenant.into(),
+                    hash: row.hash,
+                    version: row.version(),
+                    miss: Miss::Voided,
+                };
+                new.misses.push((0, missed));
             }
         }
         self.batches.lock().push(batch);
@@ -131,7 +133,7 @@ async fn a_reopening_between_two_parts_fails_the_post() {
 async fn a_post_that_fits_one_batch_is_not_cut_for_its_largest_partition() {
     let (disk, coordinator) = start(4, usize::MAX);
     let post = GroupedItems::from(Vec::from_iter((0..20_000).flat_map(items)));
-    let weight: usize = post.iter().map(crate::write::batcher::gathered_bytes).sum();
+    let weight = crate::write::batcher::gathered_bytes(&post);
     assert!((240_000..=256_000).contains(&weight), "{weight}");
     coordinator.write(post).await.expect("accepted");
     assert_eq!(disk.batches.lock().len(), 4);

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::WriteError;
-use headcount_model::{ITEM_HASH_BYTES, TenantItems};
+use headcount_model::{ITEM_HASH_BYTES, TenantItems, GroupedItems};
 
 /// How many times as much as stays free of a limit one sender may hold.
 const HELD_PER_FREE: usize = 7;
@@ -352,12 +352,15 @@ impl Drop for Ticket {
     }
 }
 
-/// Approximate memory of a tenant's items while they wait, in bytes.
-pub(crate) fn waiting_bytes(items: &TenantItems) -> usize {
+/// Approximate memory of a post's items while they wait, in bytes.
+pub(crate) fn waiting_bytes(items: &GroupedItems) -> usize {
     /// Overhead per group: the headers of the name and the list, allocator rounding, and the
     /// group's entry in the batch.
     const GROUP_BYTES: usize = 160;
-    GROUP_BYTES + items.tenant.bytes() + items.hashes.capacity() * ITEM_HASH_BYTES
+    let of_group = |group: &TenantItems| {
+        GROUP_BYTES + group.tenant.as_str().len() + group.hashes.capacity() * ITEM_HASH_BYTES
+    };
+    items.groups().iter().map(of_group).sum::<usize>() + items.readings().memory_bytes()
 }
 
 #[cfg(test)]
@@ -501,13 +504,14 @@ mod tests {
     /// The limit would not bound memory if it ignored the spare capacity of lists.
     #[test]
     fn waiting_items_count_as_much_as_the_memory_that_they_take() {
-        for (chars, capacity) in [(1, 0), (60, 0), (60, 1), (1, 1_000)] {
-            let items = TenantItems {
+        for (chars, capacity) in [(1, 1), (60, 1), (60, 2), (1, 1_000)] {
+            let mut items = TenantItems {
                 tenant: TenantName::new(&"t".repeat(chars)).expect("valid").into(),
                 hashes: Vec::with_capacity(capacity).into(),
             };
+            items.hashes.push(headcount_model::NO_HASH);
             let memory = size_of::<TenantItems>() + chars + capacity * ITEM_HASH_BYTES;
-            let bytes = waiting_bytes(&items);
+            let bytes = waiting_bytes(&vec![items].into());
             assert!((memory..memory + 160).contains(&bytes), "{bytes}, {memory}");
         }
     }

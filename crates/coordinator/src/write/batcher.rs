@@ -22,9 +22,9 @@ use super::admission::Ticket;
 use super::fair_queue::FairQueue;
 use crate::shutdown::Shutdown;
 use crate::{CoordinatorOptions, WriteError};
-use headcount_log::{AppendError, Log, batch_bytes, parts, tenant_bytes};
+use headcount_log::{AppendError, Log, OVERHEAD_BYTES, batch_bytes, parts, tenant_bytes};
 use headcount_model::{
-    GroupKind, GroupedItems, MissedReading, NewItems, PostShares, TenantItems, only_erases,
+    GroupedItems, MissedReading, NewItems, PostShares, ReadingSize, only_erases,
 };
 use headcount_replication::{Acceptance, Batch, BatchId, Sequence};
 use headcount_runtime::clock::now_ms;
@@ -49,7 +49,7 @@ impl Payload {
     /// Whether the payload holds only marks (tenant tombstones).
     fn erases(&self) -> bool {
         match self {
-            Self::Items(items) => only_erases(items),
+            Self::Items(items) => only_erases(items.groups()) && items.readings().is_empty(),
             Self::Acceptance(_) | Self::Sentinel => false,
         }
     }
@@ -145,23 +145,22 @@ impl Batcher {
     }
 }
 
-/// A group's contribution to the batch size limit: its encoded size, or more for readings that take
-/// far more memory or time in a store.
-pub(crate) fn gathered_bytes(items: &TenantItems) -> usize {
+/// What items contribute to the batch size limit.
+pub(crate) fn gathered_bytes(items: &GroupedItems) -> usize {
+    let of_groups: usize = items.groups().iter().map(tenant_bytes).sum();
+    of_groups + items.readings().sizes().map(reading_bytes).sum::<usize>()
+}
+
+/// The encoded size of a reading, or more if it takes far more memory or time in a store.
+pub(crate) fn reading_bytes(size: ReadingSize) -> usize {
     /// This many bytes of memory in a store count as one byte of a batch.
     const WEIGHT_PER_BYTE: usize = 8;
     /// The least that a reading counts as. Shorter ones, as of many small tenants, take no less
     /// time to commit.
     const READING_BYTES: usize = 128;
-    let bytes = tenant_bytes(items);
-    if items.kind() != GroupKind::Readings {
-        return bytes;
-    }
     // A void or a correction also looks up a stored reading, and cancels it.
-    let replaces = items.tenant.parts().is_none_or(|parts| parts.revision > 0);
-    let least = items.hashes.len() * READING_BYTES * if replaces { 2 } else { 1 };
-    let weight = items.readings_weight() / WEIGHT_PER_BYTE;
-    bytes.max(weight).max(least)
+    let least = READING_BYTES * if size.replaces { 2 } else { 1 };
+    size.bytes.max(size.weight / WEIGHT_PER_BYTE).max(least)
 }
 
 /// Decides which waiting posts share the next batch. Does no I/O.
@@ -196,7 +195,7 @@ impl Gathering {
         let erases = payload.erases();
         self.closed |= erases != self.erases;
         let (bytes, alone) = match payload {
-            Payload::Items(items) => (items.iter().map(gathered_bytes).sum(), false),
+            Payload::Items(items) => (gathered_bytes(items), false),
             Payload::Acceptance(_) | Payload::Sentinel => (0, true),
         };
         let room = !self.closed && !alone && self.bytes.saturating_add(bytes) <= self.bytes_max;
@@ -236,7 +235,7 @@ async fn run(
         if next.is_none() {
             return Ended::Done;
         }
-        let bytes_max = appender.bytes_max.saturating_sub(batch_bytes(&[]));
+        let bytes_max = appender.bytes_max.saturating_sub(OVERHEAD_BYTES);
         let mut gathering = Gathering::new(bytes_max.min(batch_bytes_max));
         while let Some(waiting) = next {
             if waiting.done.is_closed() {
@@ -323,8 +322,8 @@ impl<L: Log> Appender<L> {
     async fn append_batch(&mut self, batch: Batch) -> Result<Option<NewItems>, WriteError> {
         let batch = Arc::new(batch);
         // Loss acceptances have no items, so they cannot be split.
-        let has_parts = !batch.tenants().is_empty();
-        if !has_parts || batch_bytes(batch.tenants()) <= self.bytes_max {
+        let has_parts = !batch.items().is_empty();
+        if !has_parts || batch_bytes(batch.items()) <= self.bytes_max {
             match self.append_whole(Arc::clone(&batch)).await {
                 Err(AppendError::TooLarge { bytes_max }) if has_parts => {
                     self.lower_size_limit(bytes_max)?
@@ -338,15 +337,15 @@ impl<L: Log> Appender<L> {
     /// Makes a batch durable part by part. The waiting posts get their result once all parts are
     /// durable.
     async fn append_parts(&mut self, whole: &Batch) -> Result<Option<NewItems>, WriteError> {
-        let mut waiting = VecDeque::from(parts(whole.tenants(), self.bytes_max));
+        let mut waiting = VecDeque::from(parts(whole.items(), self.bytes_max));
         let mut has_begun = false;
         while let Some(part) = waiting.pop_front() {
-            let batch = Arc::new(Batch::new(self.next, whole.accepted_at_ms(), part));
+            let batch = Arc::new(Batch::of(self.next, whole.accepted_at_ms(), part));
             match self.append_whole(Arc::clone(&batch)).await {
                 Ok(_) => has_begun = true,
                 Err(AppendError::TooLarge { bytes_max }) => {
                     self.lower_size_limit(bytes_max)?;
-                    for part in parts(batch.tenants(), self.bytes_max).into_iter().rev() {
+                    for part in parts(batch.items(), self.bytes_max).into_iter().rev() {
                         waiting.push_front(part);
                     }
                 }
@@ -466,7 +465,7 @@ mod limit_tests {
 
     use super::tests::{durable, items, scripted, start, start_watched, until};
     use super::*;
-    use headcount_model::{GroupName, TenantName, Version};
+    use headcount_model::{ReadingBatch, TenantItems, TenantName, Version};
     use headcount_replication::Acceptance;
     use headcount_runtime::supervisor::Supervisor;
 
@@ -475,13 +474,10 @@ mod limit_tests {
         let mut values = Vec::from_iter((0..16).map(|at| (format!("{at:064}"), 1.into())));
         let version = Version::new((0, 0), &mut values, &mut [("d", "")]).expect("valid");
         let tenant = TenantName::new("t").expect("valid");
-        let readings = vec![TenantItems {
-            tenant: GroupName::of_readings(tenant.tenant(), &version),
-            hashes: (0..200)
-                .flat_map(items)
-                .flat_map(|group| group.hashes)
-                .collect(),
-        }];
+        let mut readings = ReadingBatch::new();
+        for hash in (0..200).flat_map(items).flat_map(|group| group.hashes) {
+            readings.add(tenant.tenant(), hash, "", &version);
+        }
         let payload = Payload::Items(readings.into());
         let mut gathering = Gathering::new(1 << 20);
         let taken = (0..9).filter(|_| gathering.take(&payload)).count();
@@ -520,7 +516,7 @@ mod limit_tests {
         log.confirms.add_permits(1_000);
         assert_eq!(batcher.submit(many_items(0..100)).await, durable(1));
         log.bytes_max
-            .store(batch_bytes(&items(0)) + 9 * 12, Ordering::Release);
+            .store(batch_bytes(&items(0).into()) + 9 * 12, Ordering::Release);
         // Ten items fit.
         assert_eq!(batcher.submit(many_items(0..25)).await, durable(4));
         assert_eq!(batcher.submit(many_items(0..10)).await, durable(5));
@@ -529,7 +525,7 @@ mod limit_tests {
         // Another node of the broker may have a lower limit. Every item is still in one of the
         // parts.
         log.bytes_max
-            .store(batch_bytes(&items(0)), Ordering::Release);
+            .store(batch_bytes(&items(0).into()), Ordering::Release);
         assert_eq!(batcher.submit(many_items(50..55)).await, durable(12));
         assert_eq!(batcher.confirmed(), 12);
         let appended = log.appended.lock().expect("not poisoned");
@@ -551,7 +547,7 @@ mod limit_tests {
         let log = scripted();
         let batcher = start(&log, usize::MAX);
         log.bytes_max
-            .store(batch_bytes(&items(0)) + 9 * 12, Ordering::Release);
+            .store(batch_bytes(&items(0).into()) + 9 * 12, Ordering::Release);
         let submit = |id: u32| {
             let batcher = batcher.clone();
             tokio::spawn(async move { batcher.submit(many_items(10 * id..10 * id + 6)).await })
@@ -594,7 +590,7 @@ mod limit_tests {
         let batcher = start_watched(&log, usize::MAX, &supervisor);
         log.confirms.add_permits(100);
         log.bytes_max
-            .store(batch_bytes(&items(0)) + 9 * 12, Ordering::Release);
+            .store(batch_bytes(&items(0).into()) + 9 * 12, Ordering::Release);
         assert_eq!(batcher.submit(many_items(0..20)).await, durable(2));
         log.is_full.store(true, Ordering::Release);
         let refused = batcher.submit(many_items(20..40)).await;

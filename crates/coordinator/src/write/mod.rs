@@ -25,7 +25,7 @@ pub(crate) use barriers::Barrier;
 use barriers::Barriers;
 use batcher::{Batcher, Durable, Payload};
 use headcount_log::{Log, Recipients};
-use headcount_model::{GroupedItems, MissedReading, Partition, item_count};
+use headcount_model::{GroupedItems, MissedReading, Partition};
 use headcount_replication::{BarrierEpochs, BatchId, Epoch, Sequence, Token, TokenEntries};
 use headcount_runtime::supervisor::Supervisor;
 use headcount_telemetry as telemetry;
@@ -267,7 +267,7 @@ impl Writer {
         submitter: Submitter,
         items: &GroupedItems,
     ) -> Result<Ticket, WriteError> {
-        let bytes = items.iter().map(waiting_bytes).sum();
+        let bytes = waiting_bytes(items);
         self.admission()
             .and_then(|to| Ticket::new(to, submitter, bytes))
     }
@@ -279,7 +279,7 @@ impl Writer {
         admitted: Result<Ticket, WriteError>,
         timeout: Duration,
     ) -> Result<WriteReceipt, WriteError> {
-        let count = item_count(&items);
+        let count = items.len();
         let written = match admitted {
             Ok(ticket) => {
                 // Pinned here because moving the future into the timeout would copy it twice.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use headcount_model::{Conflict, GroupKind, GroupName, MissedReading};
+use headcount_model::{Conflict, MissedReading, meters_of};
 use headcount_replication::Batch;
 use headcount_rpc::RecentConflicts;
 
@@ -19,8 +19,8 @@ const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 /// The most entries that name a tenant. Every status carries them.
 const ENTRIES_MAX: usize = 32;
 
-/// The conflicts among the misses of a batch, each with its tenant. A batch does not keep the order
-/// of its readings, so a correction that loses to one of them may well have been sent first.
+/// The conflicts among the misses of a batch, each with its tenant. A correction that loses to a
+/// reading of its own batch is none: it may be the retry of a post that had it first.
 pub(super) fn conflicts_of<'b>(
     batch: &'b Batch,
     misses: &'b [(usize, MissedReading)],
@@ -29,37 +29,29 @@ pub(super) fn conflicts_of<'b>(
     let all = Vec::from_iter(all.filter_map(|missed| Some((missed.conflict()?, missed))));
     // For each id with a loser: the batch's greatest revision in each meter. A void has no meter.
     let losers = all.iter().filter(|(it, _)| *it != Conflict::Conflicting);
-    let ids = losers.map(|(_, missed)| (missed.group.tenant().as_str(), missed.hash));
+    let ids = losers.map(|(_, missed)| (missed.tenant.as_str(), missed.hash));
     let mut greatest = HashMap::<_, HashMap<_, u64>>::from_iter(ids.map(|id| (id, HashMap::new())));
-    let groups = batch.tenants().iter();
-    for group in groups.filter(|group| group.kind() == GroupKind::Readings) {
-        for hash in &group.hashes {
-            if let Some(of_id) = greatest.get_mut(&(group.tenant.tenant().as_str(), *hash)) {
-                for (meter, revision) in revisions(&group.tenant) {
+    if !greatest.is_empty() {
+        for (tenant, row) in batch.items().readings().iter() {
+            if let Some(of_id) = greatest.get_mut(&(tenant.as_str(), row.hash)) {
+                let void = row.is_void().then_some(None);
+                for meter in meters_of(row.shape).map(Some).chain(void) {
                     let known = of_id.entry(meter).or_default();
-                    *known = revision.max(*known);
+                    *known = row.revision.max(*known);
                 }
             }
         }
     }
     let has_rival = |missed: &'b MissedReading| {
-        let of_id = &greatest[&(missed.group.tenant().as_str(), missed.hash)];
-        let is_beaten = |(meter, revision)| of_id.get(&meter).is_some_and(|it| *it > revision);
-        of_id.contains_key(&None) || revisions(&missed.group).any(is_beaten)
+        let of_id = &greatest[&(missed.tenant.as_str(), missed.hash)];
+        let revision = missed.version.parts().revision;
+        let is_beaten = |meter| of_id.get(&Some(meter)).is_some_and(|it| *it > revision);
+        of_id.contains_key(&None) || missed.version.meters().any(is_beaten)
     };
     let kept = all.into_iter();
     kept.filter(|(conflict, missed)| *conflict == Conflict::Conflicting || !has_rival(missed))
-        .map(|(conflict, missed)| (conflict, missed.group.tenant().as_str()))
+        .map(|(conflict, missed)| (conflict, missed.tenant.as_str()))
         .collect()
-}
-
-/// The meters of a group of readings, each with the revision; for voids, one entry without a meter.
-fn revisions(group: &GroupName) -> impl Iterator<Item = (Option<&str>, u64)> {
-    let parts = group.parts();
-    let meters = parts.into_iter().flat_map(|parts| {
-        (parts.value_texts()).map(move |(meter, _)| (Some(meter), parts.revision))
-    });
-    meters.chain(parts.is_none().then_some((None, 0)))
 }
 
 /// The number of readings and the time of the last one, by kind and tenant.

@@ -11,7 +11,7 @@ use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
     POSITION_BYTES_MAX, PREAMBLE_BYTES, Part, RANGES_MAX, SnapshotError, VERSION_RESERVATIONS,
 };
-use headcount_model::{FieldReader, GroupName, ItemHash, SolePartition};
+use headcount_model::{FieldReader, ItemHash, ReadingBatch, SolePartition, group_named, is_reading_name};
 use headcount_replication::{Epoch, EpochPosition, Position, Sequence, Sequences};
 
 /// Decodes the bytes of a snapshot, pushed in pieces of any size, into its parts.
@@ -33,7 +33,7 @@ pub struct SnapshotDecoder {
     tenants: u64,
     items: u64,
     /// The tenant of the last group, and its last hash.
-    last: Option<(GroupName, ItemHash)>,
+    last: Option<(String, ItemHash)>,
     failed: Option<SnapshotError>,
 }
 
@@ -221,14 +221,14 @@ impl SnapshotDecoder {
     }
 
     fn read_keys(&mut self, fields: &mut FieldReader<'_>) -> Result<(), SnapshotError> {
+        let mut readings = ReadingBatch::new();
         loop {
-            let (group, hashes) = fields.take_tenant()?;
-            let hashes: Vec<ItemHash> = hashes.iter().copied().map(ItemHash).collect();
+            let (name, hashes) = fields.take_named()?;
             let first = hashes.first();
             let greatest = hashes.last().copied();
             let ascend = hashes.is_sorted_by(|one, next| one < next);
             let continues = match &self.last {
-                Some((last, hash)) if *last == group => Some(Some(hash) < first),
+                Some((last, hash)) if last == name => Some(Some(hash) < first),
                 _ => None,
             };
             if !ascend || continues == Some(false) {
@@ -238,15 +238,21 @@ impl SnapshotDecoder {
             }
             self.tenants += u64::from(continues.is_none());
             self.items += hashes.len() as u64;
-            self.last = greatest.map(|greatest| (group.clone(), greatest));
-            self.parts.push_back(Part::Keys {
-                tenant: group,
-                hashes,
-            });
+            self.last = greatest.map(|greatest| (name.to_owned(), greatest));
+            if is_reading_name(name) {
+                readings.add_named(name, hashes)?;
+            } else {
+                self.parts.push_back(Part::Keys {
+                    tenant: group_named(name)?,
+                    hashes: hashes.into_vec(),
+                });
+            }
             if fields.0.is_empty() {
-                return Ok(());
+                break;
             }
         }
+        (self.parts).extend((!readings.is_empty()).then(|| Part::Readings(Box::new(readings))));
+        Ok(())
     }
 }
 

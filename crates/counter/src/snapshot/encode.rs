@@ -11,29 +11,42 @@ use super::{
     RANGES_MAX, VERSION, VERSION_RESERVATIONS,
 };
 use headcount_model::{
-    GroupKind, GroupName, ITEM_HASH_BYTES, ItemHash, SolePartition, TenantItems,
+    ITEM_HASH_BYTES, ItemHash, ItemHashes, SolePartition, is_reading_name, reading_name,
 };
 use headcount_replication::{Epoch, EpochPosition, Position, Sequence};
-use headcount_store::{AllItems, CommittedState, Snapshot, StoreError};
+use headcount_store::{AllItems, AllReadings, CommittedState, Snapshot, StoreError};
 
 /// Bytes of an entry of the position before its ranges.
 const ENTRY_BYTES: usize = 34;
 /// Bytes of a range.
 const RANGE_BYTES: usize = 16;
 
+/// The name of a group or of a reading, with its hashes.
+type Named = (String, ItemHashes);
+
+fn named(items: AllItems, readings: AllReadings) -> impl Iterator<Item = Result<Named, StoreError>> {
+    let keys = items.map(|read| read.map(|it| (it.tenant.as_str().to_owned(), it.hashes)));
+    keys.chain(readings.flat_map(|read| match read {
+        Ok(some) => Vec::from_iter(
+            (some.iter()).map(|(tenant, row)| Ok((reading_name(tenant, &row), [row.hash].into()))),
+        ),
+        Err(error) => vec![Err(error)],
+    }))
+}
+
 /// Encodes one snapshot frame by frame, in the format of the [module](super).
 pub struct SnapshotEncoder {
     committed: CommittedState,
-    groups: AllItems,
+    groups: Box<dyn Iterator<Item = Result<Named, StoreError>> + Send>,
     /// Items that were read and are not encoded yet.
-    held: Option<TenantItems>,
+    held: Option<Named>,
     /// The epochs that are not wholly encoded yet.
     epochs: Peekable<vec::IntoIter<(Epoch, EpochPosition)>>,
     /// The number of encoded ranges of the first remaining epoch.
     ranges_done: usize,
     frames: Frames,
     /// The group of the last key.
-    group: Option<GroupName>,
+    group: Option<String>,
     /// Tenants and items so far.
     tenants: u64,
     items: u64,
@@ -66,7 +79,7 @@ impl SnapshotEncoder {
             epochs: epochs.into_iter().peekable(),
             ranges_done: 0,
             committed,
-            groups: Box::new(items.chain(readings)),
+            groups: Box::new(named(items, readings)),
             held: None,
             frames: Frames::default(),
             group: None,
@@ -119,21 +132,14 @@ impl SnapshotEncoder {
         let mut open: Option<(usize, u32)> = None;
         loop {
             let next = self.held.take().map(Ok).or_else(|| self.groups.next());
-            let Some(TenantItems {
-                tenant: group,
-                hashes,
-            }) = next.transpose()?
-            else {
+            let Some((group, hashes)) = next.transpose()? else {
                 break;
             };
             let continues = self.group.as_ref() == Some(&group);
             if open.is_none() || !continues {
-                let name = group.as_str().as_bytes();
+                let name = group.as_bytes();
                 if content.len() + 2 + name.len() + 4 + ITEM_HASH_BYTES > FRAME_BYTES_MAX {
-                    self.held = Some(TenantItems {
-                        tenant: group,
-                        hashes,
-                    });
+                    self.held = Some((group, hashes));
                     break;
                 }
                 content.extend_from_slice(&(name.len() as u16).to_le_bytes());
@@ -147,7 +153,7 @@ impl SnapshotEncoder {
             let (fitting, rest) = hashes.split_at(room.min(hashes.len()));
             ItemHash::append_all(fitting, &mut content);
             self.items += fitting.len() as u64;
-            if group.kind() == GroupKind::Readings {
+            if is_reading_name(&group) {
                 self.readings += fitting.len() as u64;
             }
             if let Some((at, count)) = &mut open {
@@ -155,11 +161,7 @@ impl SnapshotEncoder {
                 content[*at..*at + 4].copy_from_slice(&count.to_le_bytes());
             }
             if !rest.is_empty() {
-                let hashes = rest.into();
-                self.held = Some(TenantItems {
-                    tenant: group,
-                    hashes,
-                });
+                self.held = Some((group, rest.into()));
                 break;
             }
         }

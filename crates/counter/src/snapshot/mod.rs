@@ -29,7 +29,7 @@
 //! | … number of ranges beyond the prefix, at most 1,024; more continue in the next entry | 4 |
 //! | … the ranges, first and last sequence | 16 each |
 //! | keys: groups, at least 1, adjacent for each tenant: length of its name in bytes | 2 |
-//! | … its name, UTF-8, which may be that of any group | 1 to 9,475 |
+//! | … its name, UTF-8: that of a group or [a reading](headcount_model::reading_name) | 1 to 9,475 |
 //! | … number of hashes, at least 1 | 4 |
 //! | … the hashes, ascending over all groups of the tenant | 12 each |
 //! | end: number of tenants | 8 |
@@ -42,7 +42,7 @@
 //!
 //! All versions have this layout. A version only tells a receiver whether it knows every kind of
 //! group that may follow. Version 7 is only for a store with
-//! [provisional](GroupName::is_provisional) versions, so that a counter of release 0.11 can catch
+//! [provisional](ReadingBatch::has_provisional) versions, so that a counter of release 0.11 can catch
 //! up during an upgrade.
 
 mod decode;
@@ -55,7 +55,7 @@ pub use encode::SnapshotEncoder;
 
 use thiserror::Error;
 
-use headcount_model::{GroupName, ItemHash, Malformed};
+use headcount_model::{GroupName, ItemHash, Malformed, ReadingBatch};
 use headcount_replication::Position;
 
 const MAGIC: [u8; 4] = *b"HCSN";
@@ -95,6 +95,8 @@ pub enum Part {
         /// The hashes of its items, at least one.
         hashes: Vec<ItemHash>,
     },
+    /// Readings, at least one.
+    Readings(Box<ReadingBatch>),
     /// The end of a complete snapshot. The keys must not be used until this part arrives.
     End,
 }

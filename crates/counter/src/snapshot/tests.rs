@@ -99,6 +99,7 @@ fn gather(parts: Vec<Part>) -> (Position, Items) {
                     .or_default()
                     .extend(hashes);
             }
+            Part::Readings(_) => panic!("no reading was posted"),
             Part::End => ended = true,
             Part::Head { .. } => panic!("two heads"),
         }

@@ -4,10 +4,8 @@
 //! the number of distinct hashes among them that are not voided or erased. The seen-set ensures
 //! this; the position only saves work and records coverage.
 
-use std::collections::HashMap;
-
 use headcount_model::{
-    GroupKind, GroupName, ItemHash, MissedReading, NewBits, NewItems, TenantItems, first_kind,
+    GroupKind, MissedReading, NewBits, NewItems, TenantItems, first_kind,
     item_count,
 };
 use headcount_replication::{Acceptance, Batch, BatchId, BatchVerdict};
@@ -47,16 +45,18 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
     // its last batch only, and a cloned coordinator that lags sends other items under an earlier
     // sequence.
     let mut marks = batch.unmarked();
-    let (count, others) = insert(store, batch, marks.as_mut())?;
+    let (count, mut others) = insert(store, batch, marks.as_mut())?;
+    let mut new = NewItems {
+        count,
+        marks: marks.unwrap_or_default(),
+        misses: Vec::new(),
+    };
+    others += insert_readings(store, batch, &mut new)?;
+    let count = new.count;
     assert!(
         count <= batch.item_count() as u64,
         "a batch must not add more items than it has: {id:?}"
     );
-    let new = NewItems {
-        count,
-        marks: marks.unwrap_or_default(),
-        misses: misses(store, batch),
-    };
     if verdict == BatchVerdict::Applied && count == 0 && others == 0 {
         tracing::debug!("batch was applied before");
         return Ok((Applied::Skipped, new));
@@ -73,31 +73,40 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
     }
     let counted = Applied::Counted {
         new: count,
-        duplicates: item_count(split(batch).1) as u64 - count,
+        duplicates: (batch.item_count() - item_count(split(batch).0)) as u64 - count,
         fork: verdict != BatchVerdict::New,
     };
     Ok((counted, new))
 }
 
-/// The readings of the batch just inserted that may not take effect as sent, by index.
-fn misses(store: &mut impl Store, batch: &Batch) -> Vec<(usize, MissedReading)> {
-    let misses = store.take_misses();
-    if misses.is_empty() {
-        return Vec::new();
+/// Inserts the readings of a batch, after its keys, and adds their outcome to `new`. Returns how
+/// many of them change a record.
+fn insert_readings(
+    store: &mut impl Store,
+    batch: &Batch,
+    new: &mut NewItems,
+) -> Result<u64, StoreError> {
+    let readings = batch.items().readings();
+    if readings.is_empty() {
+        return Ok(0);
     }
-    let misses = misses
-        .iter()
-        .map(|(group, hash, miss)| ((group, hash), *miss));
-    let misses = HashMap::<_, _>::from_iter(misses);
-    let groups = batch.tenants().iter();
-    let items = groups.flat_map(|group| group.hashes.iter().map(|hash| (&group.tenant, hash)));
-    let missed = |(index, (group, hash)): (usize, (&GroupName, &ItemHash))| {
-        let miss = *misses.get(&(group, hash))?;
-        let group = group.clone();
-        let hash = *hash;
-        Some((index, MissedReading { group, hash, miss }))
-    };
-    items.enumerate().filter_map(missed).collect()
+    let inserted = store.insert_readings(readings)?;
+    let first = item_count(batch.tenants());
+    new.count += inserted.new;
+    for at in (0..readings.len()).filter(|at| inserted.marks.has(*at)) {
+        new.marks.mark(first + at);
+    }
+    new.misses.extend(inserted.misses.iter().map(|&(at, miss)| {
+        let (tenant, row) = readings.get(at);
+        let missed = MissedReading {
+            tenant: tenant.into(),
+            hash: row.hash,
+            version: row.version(),
+            miss,
+        };
+        (first + at, missed)
+    }));
+    Ok(inserted.changed)
 }
 
 /// Splits the groups of a batch into deletions (horizons, erasure marks and voids) and the rest.
@@ -109,7 +118,7 @@ fn split(batch: &Batch) -> (&[TenantItems], &[TenantItems]) {
 
 /// Inserts the keys of a batch. Returns the numbers of new items and of other new keys.
 ///
-/// The id key of an event, a reading or a void is derived here. If it were sent separately, it
+/// The id key of an event or a void is derived here. If it were sent separately, it
 /// could arrive in another batch, or not at all.
 fn insert(
     store: &mut impl Store,
@@ -133,7 +142,7 @@ fn insert(
     ids.extend(ids_of(added));
     let new = store.insert_all(&ids, marks)?;
     let dated = added.partition_point(|group| match group.kind() {
-        GroupKind::Sightings | GroupKind::ReadingIds | GroupKind::Readings => true,
+        GroupKind::Sightings | GroupKind::ReadingIds => true,
         GroupKind::Ids | GroupKind::Voids | GroupKind::Mark | GroupKind::Horizon => false,
     });
     Ok((new, others + store.insert_all(&added[..dated], None)?))
@@ -144,7 +153,7 @@ fn ids_of<'g>(groups: impl IntoIterator<Item = &'g TenantItems>) -> Vec<TenantIt
     let mut ids: Vec<TenantItems> = Vec::new();
     let mut previous = None;
     for items in groups {
-        // Each reading has a group, so naming the ids of each would cost more than this comparison.
+        // A tenant may have a group for each event, and this comparison costs less than a name.
         let own = (items.kind(), items.tenant.tenant().as_str());
         let is_alike = previous.replace(own) == Some(own);
         match ids.last_mut() {

@@ -11,7 +11,7 @@ use crate::query::erasure::PurgeOf;
 use crate::snapshot::Part;
 use headcount_log::Deliveries;
 use headcount_model::plural::counted;
-use headcount_model::{GroupKind, GroupName, ItemHash};
+use headcount_model::{GroupKind, GroupName, ItemHash, ReadingBatch};
 use headcount_replication::Position;
 use headcount_store::{Store, StoreError};
 
@@ -19,7 +19,11 @@ use headcount_store::{Store, StoreError};
 const INGEST_ITEMS_MAX: usize = 16_384;
 
 /// Keys of a snapshot, by tenant.
-pub(crate) type SnapshotKeys = Vec<(GroupName, Vec<ItemHash>)>;
+#[derive(Default)]
+pub(crate) struct SnapshotKeys {
+    groups: Vec<(GroupName, Vec<ItemHash>)>,
+    readings: Vec<ReadingBatch>,
+}
 
 /// A command to the task.
 pub(crate) enum Command {
@@ -113,8 +117,11 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
         match command {
             Command::Begin => self.store.begin_ingest()?,
             Command::Keys(keys) => {
-                for (group, hashes) in keys {
+                for (group, hashes) in keys.groups {
                     self.store.ingest(&group, &hashes)?;
+                }
+                for readings in keys.readings {
+                    self.store.ingest_readings(&readings)?;
                 }
             }
             Command::Finish {
@@ -181,18 +188,21 @@ impl SnapshotCollector {
                     }
                     GroupKind::Sightings => self.sightings += hashes.len() as u64,
                     GroupKind::Voids => self.voids += hashes.len() as u64,
-                    GroupKind::Readings => self.readings += hashes.len() as u64,
                     GroupKind::Horizon | GroupKind::Mark | GroupKind::ReadingIds => {}
                 }
-                self.keys.push((group, hashes));
-                if self.waiting >= INGEST_ITEMS_MAX {
-                    self.waiting = 0;
-                    return Some(std::mem::take(&mut self.keys));
-                }
+                self.keys.groups.push((group, hashes));
+            }
+            Part::Readings(readings) => {
+                self.waiting += readings.len();
+                self.readings += readings.len() as u64;
+                self.keys.readings.push(*readings);
             }
             Part::End => {}
         }
-        None
+        (self.waiting >= INGEST_ITEMS_MAX).then(|| {
+            self.waiting = 0;
+            std::mem::take(&mut self.keys)
+        })
     }
 }
 
@@ -290,7 +300,10 @@ mod tests {
         let world = World::start();
         world.control.send(Command::Begin).await.expect("it runs");
         let group = GroupName::new("t").expect("valid");
-        let keys = Command::Keys(vec![(group, vec![ItemHash::of_id("1")])]);
+        let keys = Command::Keys(SnapshotKeys {
+ groups: vec![(group, vec![ItemHash::of_id("1")])],
+ readings: Vec::new(),
+});
         world.control.send(keys).await.expect("it runs");
         assert_eq!(world.state().await, (0, false));
         world.finish(0).await;

@@ -48,7 +48,6 @@ use crate::{Applied, LocalCounter};
 use arrivals::Arrivals;
 use control::{CounterControl, Ordered};
 use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag, LossEvidence};
-use headcount_model::TenantItems;
 use headcount_replication::{Batch, BatchId, Epoch};
 use headcount_store::{Store, StoreError, StoreReader};
 use loss_acceptance::Own;
@@ -316,7 +315,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
                 }
             }
             pending.items += batch.item_count();
-            let weights = batch.tenants().iter().map(TenantItems::readings_weight);
+            let weights = batch.items().readings().sizes().map(|size| size.weight);
             pending.weight += weights.sum::<usize>();
             // Barriers may have waited long in a node that was cut off from the broker, and history
             // marks have no timestamp.

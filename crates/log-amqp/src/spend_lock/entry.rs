@@ -1,7 +1,7 @@
 //! The messages of the journal, and what a successor concludes from them.
 //!
-//! Invariant: this module is pure. An entry has exactly one encoding, and the conclusion depends
-//! neither on the order of the entries nor on duplicates.
+//! Invariant: this module is pure. The conclusion depends neither on the order of the entries nor
+//! on duplicates.
 //!
 //! All numbers are little-endian.
 //!
@@ -20,7 +20,7 @@
 use std::collections::BTreeMap;
 
 use headcount_log::wire;
-use headcount_model::{FieldReader, GroupedItems, TenantItems};
+use headcount_model::{FieldReader, GroupedItems};
 use headcount_replication::{Batch, BatchId, Epoch};
 
 const MAGIC_AND_VERSION: [u8; 4] = *b"HCJ\x01";
@@ -57,7 +57,7 @@ pub(crate) enum JournalMessage {
         stamp: Stamp,
         index: u32,
         count: u32,
-        readings: Vec<TenantItems>,
+        readings: GroupedItems,
     },
 }
 
@@ -65,7 +65,7 @@ impl JournalMessage {
     /// The parts of a record; at least one, because an empty record supersedes the earlier ones.
     pub(super) fn record(stamp: Stamp, pledged: &GroupedItems) -> Vec<Self> {
         let mut parts = wire::parts(pledged, ENTRY_BYTES_MAX - PART_OVERHEAD_BYTES);
-        parts.resize(parts.len().max(1), Vec::new());
+        parts.resize(parts.len().max(1), GroupedItems::default());
         let count = parts.len() as u32;
         let part = |(index, readings)| Self::Part {
             stamp,
@@ -93,7 +93,7 @@ impl JournalMessage {
             bytes.extend(stamp.sequence.to_le_bytes());
             bytes.extend(index.to_le_bytes());
             bytes.extend(count.to_le_bytes());
-            bytes.extend(wire::encode(&Batch::new(BATCH_ID, 0, readings.clone())));
+            bytes.extend(wire::encode(&Batch::of(BATCH_ID, 0, readings.clone())));
         }
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
         bytes
@@ -126,7 +126,7 @@ impl JournalMessage {
             stamp: Stamp { term, sequence },
             index,
             count,
-            readings: batch.tenants().to_vec(),
+            readings: batch.items().clone(),
         })
     }
 }
@@ -165,7 +165,7 @@ impl Succession {
         let (_, parts) = records.pop_last().unwrap_or_default();
         Self {
             term: highest.saturating_add(1),
-            inherited: Vec::from_iter(parts.into_values().flatten()).into(),
+            inherited: GroupedItems::merge(parts.into_values()).0,
         }
     }
 }
@@ -175,20 +175,18 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use headcount_model::{GroupName, ItemHash, TenantName, Version};
+    use headcount_model::{ItemHash, ReadingBatch, TenantName, Version};
 
     /// About 80 of these readings fill a part.
     fn readings(count: u64) -> GroupedItems {
         let tenant = TenantName::new("t").expect("valid");
-        let reading = |number: u64| {
+        let mut readings = ReadingBatch::new();
+        for number in 0..count {
             let id = format!("{number:0120}");
             let version = Version::new((0, number), &mut [("m", 1.into())], &mut [("d", "x")]);
-            TenantItems {
-                tenant: GroupName::of_reading(tenant.tenant(), &version.expect("valid"), Some(&id)),
-                hashes: [ItemHash::of_id(&id)].into(),
-            }
-        };
-        Vec::from_iter((0..count).map(reading)).into()
+            readings.add(tenant.tenant(), ItemHash::of_id(&id), &id, &version.expect("valid"));
+        }
+        readings.into()
     }
 
     fn record(term: u64, sequence: u64, count: u64) -> Vec<JournalMessage> {

@@ -35,11 +35,8 @@ pub(super) struct Tenure {
 impl Tenure {
     /// All pledged readings, if they have changed since the last call, or are wanted `anyway`.
     pub(super) fn next_record(&mut self, anyway: bool) -> Option<GroupedItems> {
-        let readings = self
-            .pledges
-            .values()
-            .flat_map(|readings| readings.iter().cloned());
-        (std::mem::take(&mut self.is_changed) || anyway).then(|| Vec::from_iter(readings).into())
+        let is_due = std::mem::take(&mut self.is_changed) || anyway;
+        is_due.then(|| GroupedItems::merge(self.pledges.values().cloned()).0)
     }
 }
 

@@ -5,7 +5,7 @@
 //! The files of a store have a decoder of their own, `bytes.rs` in `headcount-store`: their formats
 //! have checksums and variable-length integers, and their errors name a place in a file.
 
-use crate::{GroupName, ITEM_HASH_BYTES};
+use crate::{GroupName, ITEM_HASH_BYTES, ItemHash, ItemHashes};
 
 /// Why bytes violate their format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,21 +35,23 @@ impl<'b> FieldReader<'b> {
         Ok(head)
     }
 
-    /// Takes one group of items: the length of the group's name (u16), the name, the number of
-    /// hashes (u32, at least 1), and the hashes.
+    /// Takes one group of items: the length of its name (u16), the name, the number of hashes (u32,
+    /// at least 1), and the hashes. The name is [that of readings](crate::is_reading_name), or else
+    /// must be [checked](group_named).
     ///
     /// # Errors
-    /// If the input is truncated, the name is not valid, or there are no hashes.
-    pub fn take_tenant(&mut self) -> Result<(GroupName, &'b [[u8; ITEM_HASH_BYTES]]), Malformed> {
+    /// If the input is truncated, the name is not UTF-8, or there are no hashes.
+    pub fn take_named(&mut self) -> Result<(&'b str, ItemHashes), Malformed> {
         let name_bytes = usize::from(u16::from_le_bytes(self.take()?));
         let name = std::str::from_utf8(self.take_slice(name_bytes)?)
             .map_err(|_| Malformed("tenant name is not UTF-8"))?;
-        let group = GroupName::new(name).map_err(|_| Malformed("invalid tenant name"))?;
         let count = u32::from_le_bytes(self.take()?) as usize;
         let hashes = self.take_slice(count.saturating_mul(ITEM_HASH_BYTES))?;
         match hashes.as_chunks() {
             ([], _) => Err(Malformed("tenant without items")),
-            (hashes, _) => Ok((group, hashes)),
+            ([one], _) => Ok((name, ItemHashes::inline([ItemHash(*one)]))),
+            // Collecting into a vector is faster, because its length is known.
+            (many, _) => Ok((name, Vec::from_iter(many.iter().copied().map(ItemHash)).into())),
         }
     }
 
@@ -63,6 +65,14 @@ impl<'b> FieldReader<'b> {
             _ => Err(Malformed("trailing bytes")),
         }
     }
+}
+
+/// The group of keys with a stored name.
+///
+/// # Errors
+/// If the name is not valid.
+pub fn group_named(name: &str) -> Result<GroupName, Malformed> {
+    GroupName::new(name).map_err(|_| Malformed("invalid tenant name"))
 }
 
 const SHORT: Malformed = Malformed("unexpected end");

@@ -6,3 +6,4 @@ pub(crate) mod fields;
 pub(crate) mod json;
 pub(crate) mod json_writer;
 pub(crate) mod text;
+pub(crate) mod varint;

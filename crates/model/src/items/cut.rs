@@ -3,109 +3,89 @@
 //! Invariant: each item is in one part, and all readings of an id are in the same part, in their
 //! order. So the parts have the new items and the misses that the whole post would have.
 //!
-//! A tenant's readings are cut by their hashes, because a store looks ids up in that order.
+//! Readings are cut by tenant and then by arrival, because a run stores them by tenant and time. So
+//! a part of a retried post finds its readings in few chunks.
 
-use std::ops::Range;
+use hashbrown::HashMap;
 
-use crate::{GroupKind, GroupedItems, ItemHash, TenantItems};
-
-/// Where a part begins: among the items of `groups`, at the [`head`] of a hash.
-struct Boundary {
-    groups: Range<usize>,
-    head: u64,
-}
-
-/// The first bits of a hash, which compare faster than all of it.
-fn head(hash: &ItemHash) -> u64 {
-    let [head @ .., _, _, _, _] = hash.0;
-    u64::from_be_bytes(head)
-}
-
-impl Boundary {
-    /// Whether an item of the group with this index is in the boundary's part, or in a later one.
-    fn precedes(&self, group: usize, hash: &ItemHash) -> bool {
-        self.groups.end <= group || self.groups.start <= group && self.head <= head(hash)
-    }
-}
+use crate::{GroupedItems, ReadingBatch, ReadingSize, TenantItems};
 
 impl GroupedItems {
-    /// Cuts the items into parts of about `weight_max` or less, but into at most `parts_max`.
-    /// `weigh` returns the weight of a group. Returns at least one part.
+    /// Cuts the items into parts of about `weight_max` or less, but into at most about `parts_max`.
+    /// The functions return the weight of a group and of a reading. Returns at least one part.
     pub fn cut(
         self,
-        weigh: impl Fn(&TenantItems) -> usize,
+        weigh_group: impl Fn(&TenantItems) -> usize,
+        weigh_reading: impl Fn(ReadingSize) -> usize,
         weight_max: usize,
         parts_max: usize,
     ) -> Vec<Self> {
-        let weights = Vec::from_iter(self.iter().map(weigh));
-        let total: usize = weights.iter().sum();
+        let of_groups = Vec::from_iter(self.groups().iter().map(weigh_group));
+        let of_readings = Vec::from_iter(self.readings().sizes().map(weigh_reading));
+        let total: usize = of_groups.iter().chain(&of_readings).sum();
         let count = total.div_ceil(weight_max.max(1)).min(parts_max);
         if count <= 1 {
             return vec![self];
         }
-        let boundaries = boundaries(&self, &weights, total.div_ceil(count));
-        let part = |_| Vec::<TenantItems>::with_capacity(self.len().div_ceil(count));
-        let mut parts = Vec::from_iter((0..=boundaries.len()).map(part));
-        for (index, group) in self.into_groups().into_iter().enumerate() {
-            let part_of = |hash: &_| boundaries.partition_point(|it| it.precedes(index, hash));
-            let first = group.hashes.first().map_or(0, part_of);
-            if (group.hashes.iter().skip(1)).all(|hash| part_of(hash) == first) {
-                parts[first].push(group);
-                continue;
-            }
-            for hash in &group.hashes {
-                let part = &mut parts[part_of(hash)];
-                match part.last_mut() {
-                    Some(last) if last.tenant == group.tenant => last.hashes.push(*hash),
-                    _ => part.push(TenantItems {
-                        tenant: group.tenant.clone(),
-                        hashes: [*hash].into(),
-                    }),
-                }
-            }
-        }
-        parts.retain(|part| !part.is_empty());
-        parts.into_iter().map(Self::of_sorted).collect()
+        let part_weight = total.div_ceil(count);
+        let mut parts = cut_groups(self.groups(), &of_groups, part_weight);
+        parts.extend(cut_readings(self.readings(), &of_readings, part_weight));
+        parts
     }
 }
 
-/// Whether two neighbouring groups may have versions of the same id.
-fn share_ids(one: &TenantItems, next: &TenantItems) -> bool {
-    [one.kind(), next.kind()] == [GroupKind::Readings; 2]
-        && one.tenant.tenant().as_str() == next.tenant.tenant().as_str()
-}
-
-/// The boundaries, ascending, between parts that each have at least `part_weight`, except the last.
-fn boundaries(groups: &[TenantItems], weights: &[usize], part_weight: usize) -> Vec<Boundary> {
-    let mut found = Vec::new();
+/// Each part but the last has at least `part_weight`.
+fn cut_groups(groups: &[TenantItems], weights: &[usize], part_weight: usize) -> Vec<GroupedItems> {
+    let mut parts = Vec::new();
+    let mut part = Vec::new();
     let mut filled = 0;
-    let mut end = 0;
-    for alike in groups.chunk_by(share_ids) {
-        let range = end..end + alike.len();
-        end = range.end;
-        let weights = &weights[range.clone()];
-        let weight: usize = weights.iter().sum();
-        if filled + weight <= part_weight {
-            filled += weight;
-            continue;
-        }
-        let mut items = Vec::new();
-        for (group, weight) in alike.iter().zip(weights) {
-            let each = weight / group.hashes.len();
-            items.extend(group.hashes.iter().map(|hash| (head(hash), each)));
-        }
-        items.sort_unstable_by_key(|(head, _)| *head);
-        for of_id in items.chunk_by(|one, next| one.0 == next.0) {
+    for (group, weight) in groups.iter().zip(weights) {
+        let each = weight.div_ceil(group.hashes.len()).max(1);
+        let mut rest = &group.hashes[..];
+        while !rest.is_empty() {
+            let room = (part_weight - filled).div_ceil(each);
+            let (now, later) = rest.split_at(room.min(rest.len()));
+            part.push(TenantItems {
+                tenant: group.tenant.clone(),
+                hashes: now.into(),
+            });
+            (filled, rest) = (filled + now.len() * each, later);
             if filled >= part_weight {
-                let groups = range.clone();
-                let (head, _) = of_id[0];
-                found.push(Boundary { groups, head });
+                parts.push(std::mem::take(&mut part).into());
                 filled = 0;
             }
-            filled += of_id.iter().map(|(_, weight)| weight).sum::<usize>();
         }
     }
-    found
+    parts.extend((!part.is_empty()).then(|| part.into()));
+    parts
+}
+
+/// Each part but the last has at least `part_weight`.
+fn cut_readings(batch: &ReadingBatch, weights: &[usize], part_weight: usize) -> Vec<GroupedItems> {
+    let mut parts = Vec::<ReadingBatch>::new();
+    let mut filled = part_weight;
+    for (tenant, indexes) in batch.by_tenant().iter() {
+        let indexes = indexes.iter().map(|index| *index as usize);
+        // For each id: the weight of all its readings, and its part once that is chosen.
+        let mut ids = HashMap::<_, (usize, Option<usize>)>::with_capacity(indexes.len());
+        for index in indexes.clone() {
+            ids.entry(batch.chunk().slots()[index].hash).or_default().0 += weights[index];
+        }
+        for index in indexes {
+            let row = batch.chunk().row(index);
+            let (weight, part) = ids.entry(row.hash).or_default();
+            let part = *part.get_or_insert_with(|| {
+                if filled >= part_weight {
+                    parts.push(ReadingBatch::new());
+                    filled = 0;
+                }
+                filled += *weight;
+                parts.len() - 1
+            });
+            parts[part].push(tenant, &row);
+        }
+    }
+    parts.into_iter().map(Into::into).collect()
 }
 
 #[cfg(test)]
@@ -115,62 +95,59 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::reading::tests::version;
-    use crate::{GroupName, TenantName, item_count};
+    use crate::rows::batch::tests::batches;
+    use crate::{ItemHash, TenantName, Version};
 
-    /// Ids for an even `kind`, and otherwise readings with that revision.
-    fn group((tenant, kind, ids): &(u8, u64, Vec<u8>)) -> TenantItems {
-        let tenant = TenantName::new(&format!("t{tenant}")).expect("valid");
-        let readings =
-            GroupName::of_readings(tenant.tenant(), &version((*kind, 0), &[("m", 1)], &[]));
-        let hashes = ids.iter().map(|id| ItemHash::of_id(&id.to_string()));
-        TenantItems {
-            tenant: if kind % 2 == 0 {
-                tenant.into()
-            } else {
-                readings
-            },
-            hashes: hashes.collect(),
-        }
-    }
-
-    /// The groups of each id, in their order, each with the index of its part.
-    fn by_id(parts: &[GroupedItems]) -> BTreeMap<(GroupName, ItemHash), Vec<(GroupName, usize)>> {
-        let mut ids = BTreeMap::<_, Vec<_>>::new();
+    /// The versions of each id, in their order, each with its distance from the id's first part.
+    fn by_id(parts: &[GroupedItems]) -> BTreeMap<(&str, ItemHash), Vec<(Version, usize)>> {
+        let mut ids = BTreeMap::<_, (usize, Vec<_>)>::new();
         for (index, part) in parts.iter().enumerate() {
-            for group in part.iter() {
-                for hash in &group.hashes {
-                    let of_id = ids.entry((group.tenant.ids(), *hash)).or_default();
-                    of_id.push((group.tenant.clone(), index));
-                }
+            for (tenant, row) in part.readings().iter() {
+                let id = ids.entry((tenant.as_str(), row.hash));
+                let (first, versions) = id.or_insert((index, Vec::new()));
+                versions.push((row.version(), index - *first));
             }
         }
-        ids
+        ids.into_iter().map(|(id, (_, all))| (id, all)).collect()
+    }
+
+    fn cut(whole: &GroupedItems, weight_max: usize, parts_max: usize) -> Vec<GroupedItems> {
+        (whole.clone()).cut(|group| group.hashes.len(), |_| 1, weight_max, parts_max)
     }
 
     proptest! {
         #[test]
-        fn parts_are_light_and_keep_each_id_whole(
-            groups in prop::collection::vec(
-                (0_u8..3, 0_u64..6, prop::collection::vec(0_u8..40, 1..20)),
-                1..12,
-            ),
+        fn parts_of_readings_are_light_and_keep_each_id_whole(
+            readings in batches().prop_filter("a post", |batch| !batch.is_empty()),
             weight_max in 1_usize..40,
             parts_max in prop_oneof![1_usize..4, Just(usize::MAX)],
         ) {
-            let whole = GroupedItems::from(Vec::from_iter(groups.iter().map(group)));
-            let parts = whole.clone().cut(|group| group.hashes.len(), weight_max, parts_max);
-            let mut found = by_id(&parts);
-            let expected = by_id(&[whole]);
-            for of_id in found.values_mut() {
-                let first = of_id[0].1;
-                of_id.iter_mut().for_each(|(_, part)| *part = part.abs_diff(first));
-            }
-            prop_assert_eq!(&found, &expected);
+            let whole = [GroupedItems::from(readings)];
+            let parts = cut(&whole[0], weight_max, parts_max);
+            let expected = by_id(&whole);
+            prop_assert_eq!(&by_id(&parts), &expected);
             prop_assert!(parts.len() <= parts_max && parts.iter().all(|part| !part.is_empty()));
             let heaviest_id = expected.values().map(Vec::len).max().unwrap_or(0);
-            let is_light = |part: &GroupedItems| item_count(part) < weight_max + heaviest_id;
+            let is_light = |part: &GroupedItems| part.len() < weight_max + heaviest_id;
             prop_assert!(parts_max < usize::MAX || parts.iter().all(is_light));
+        }
+
+        #[test]
+        fn parts_of_ids_are_light_and_have_each_id_once(
+            groups in prop::collection::vec(("t[a-c]", prop::collection::vec("[a-z]", 1..20)), 1..6),
+            weight_max in 1_usize..40,
+            parts_max in prop_oneof![1_usize..4, Just(usize::MAX)],
+        ) {
+            let whole = GroupedItems::from(Vec::from_iter(groups.iter().map(|(name, ids)| {
+                TenantItems {
+                    tenant: TenantName::new(name).expect("valid").into(),
+                    hashes: ItemHash::of_ids(ids.iter().map(String::as_str)),
+                }
+            })));
+            let parts = cut(&whole, weight_max, parts_max);
+            prop_assert!(parts.len() <= parts_max && parts.iter().all(|part| !part.is_empty()));
+            prop_assert!(parts_max < usize::MAX || parts.iter().all(|it| it.len() <= weight_max));
+            prop_assert_eq!(GroupedItems::merge(parts.into_iter()).0, whole);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The name of a group of keys. A group holds one of the following for a tenant: its ids, its
-//! sightings in one quarter-hour, its voids, the mark that erases it, the ids of its readings, or
-//! its readings that share one version. Only the group of a [`Horizon`] belongs to no tenant.
+//! sightings in one quarter-hour, its voids, the mark that erases it, or the ids of its readings.
+//! Only the group of a [`Horizon`] belongs to no tenant.
 //!
 //! Invariant: a group has exactly one name, and no tenant name collides with the name of another
 //! kind of group. Groups sort by [kind](GroupKind), then by tenant, then by time.
@@ -12,8 +12,7 @@
 //! | voids | byte 0x0F, the tenant's name |
 //! | sightings | byte 0x10, the tenant's name, byte 0x01, the number of the quarter-hour |
 //! | ids of readings | byte 0x11, the tenant's name |
-//! | readings | byte 0x12, the tenant's name, byte 0x01, the text of the [`Version`] |
-//! | a reading with its id | the same, byte 0x00, the id |
+//! | none | byte 0x12, which begins [the name of a reading](crate::reading_name) |
 //! | ids | the tenant's name, which has no control characters |
 //!
 //! The quarter-hour is written as four base-64 digits, most significant first. A digit is its value
@@ -21,24 +20,15 @@
 //! to skip sightings (docs/adr/0025-sightings.md).
 
 use std::borrow::Borrow;
-use std::cmp::Ordering;
 use std::fmt;
-use std::hash::{Hash, Hasher};
 
 use smol_str::{SmolStr, SmolStrBuilder};
 use strum::VariantArray;
 
-use super::name_page::PagedName;
-use crate::reading::reservation::is_provisional;
-use crate::reading::{Labels, VersionParts, meters_in, split_at};
-use crate::{
-    CheckedTenant, Horizon, ItemHash, NameError, Quarter, TenantName, Version, check_item_id,
-};
+use crate::{CheckedTenant, Horizon, NameError, Quarter, TenantName};
 
 /// Sorts before every character that a tenant's name can contain.
 const SEPARATOR: char = '\x01';
-/// Separates a version from an id. Neither can contain this character.
-const ID_SEPARATOR: char = '\0';
 const DIGITS: usize = 4;
 const DIGIT_BITS: usize = Quarter::BITS as usize / DIGITS;
 const HORIZON_DIGITS: usize = 20;
@@ -57,8 +47,6 @@ pub enum GroupKind {
     Sightings,
     /// Ids that were posted or voided as readings. They do not add to any count.
     ReadingIds,
-    /// Ids of readings that share a version. A store keeps them as rows, not as keys.
-    Readings,
     /// Ids that were posted or voided.
     Ids,
 }
@@ -78,7 +66,6 @@ impl GroupKind {
             Self::Voids => Some(0x0f),
             Self::Sightings => Some(0x10),
             Self::ReadingIds => Some(0x11),
-            Self::Readings => Some(0x12),
             Self::Ids => None,
         }
     }
@@ -100,7 +87,7 @@ impl GroupKind {
     pub fn takes_back(self) -> bool {
         match self {
             Self::Horizon | Self::Mark | Self::Voids => true,
-            Self::Sightings | Self::ReadingIds | Self::Readings | Self::Ids => false,
+            Self::Sightings | Self::ReadingIds | Self::Ids => false,
         }
     }
 
@@ -108,7 +95,7 @@ impl GroupKind {
     #[inline]
     pub fn needs_id(self) -> bool {
         match self {
-            Self::Voids | Self::Sightings | Self::Readings => true,
+            Self::Voids | Self::Sightings => true,
             Self::Horizon | Self::Mark | Self::ReadingIds | Self::Ids => false,
         }
     }
@@ -122,7 +109,6 @@ impl GroupKind {
             Self::Voids => GroupName::of_voids(tenant),
             Self::Sightings => GroupName::of_sightings(tenant, quarter),
             Self::ReadingIds => GroupName::of_reading_ids(tenant),
-            Self::Readings => GroupName::of_readings(tenant, &Version::void()),
             Self::Ids => tenant.into(),
         })
     }
@@ -141,57 +127,22 @@ impl GroupKind {
 
 /// The name of a group; cheap to clone. Names of up to 23 bytes are stored inline, without an
 /// allocation, because every item has one.
-///
-/// The readings of a post share the memory of their names. To keep one for longer than its commit,
-/// [detach](Self::detached) it.
-#[derive(Clone)]
-pub struct GroupName(Text);
-
-#[derive(Clone)]
-enum Text {
-    Own(SmolStr),
-    Paged(PagedName),
-}
-
-const _: () = assert!(size_of::<GroupName>() == size_of::<SmolStr>());
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct GroupName(SmolStr);
 
 impl GroupName {
-    #[inline]
-    fn own(text: SmolStr) -> Self {
-        Self(Text::Own(text))
-    }
-
-    pub(super) fn of_paged(name: PagedName) -> Self {
-        Self(Text::Paged(name))
-    }
-
-    /// A clone that keeps no other name in memory.
-    #[inline]
-    pub fn detached(&self) -> Self {
-        match &self.0 {
-            Text::Own(_) => self.clone(),
-            Text::Paged(name) => Self::own(SmolStr::new(name.as_str())),
-        }
-    }
-
     /// Parses a name; the inverse of [`Self::as_str`].
     ///
     /// # Errors
     /// The first rule that `text` breaks.
     pub fn new(text: &str) -> Result<Self, NameError> {
-        if let Some((version, id)) = split_reading(text) {
-            let version =
-                Version::read(version).filter(|version| id.is_none() || !version.is_void());
-            version.ok_or(NameError::Control)?;
-            id.map(check_item_id).transpose()?;
-        }
-        CheckedTenant::new(tenant_of(text)).map(|_| Self::own(SmolStr::new(text)))
+        CheckedTenant::new(tenant_of(text)).map(|_| Self(SmolStr::new(text)))
     }
 
     /// The group of a horizon.
     pub fn of_horizon(horizon: Horizon) -> Self {
         let digits = format!("{:0HORIZON_DIGITS$}", horizon.ms());
-        Self::own(GroupKind::Horizon.name(CheckedTenant(&digits)).finish())
+        Self(GroupKind::Horizon.name(CheckedTenant(&digits)).finish())
     }
 
     /// The horizon, if this is its group.
@@ -208,140 +159,28 @@ impl GroupName {
             let digit = quarter.number() >> (place * DIGIT_BITS) & ((1 << DIGIT_BITS) - 1);
             name.push(char::from(ZERO + digit as u8));
         }
-        Self::own(name.finish())
+        Self(name.finish())
     }
 
     /// The group of a tenant's voids.
     pub fn of_voids(tenant: CheckedTenant<'_>) -> Self {
-        Self::own(GroupKind::Voids.name(tenant).finish())
+        Self(GroupKind::Voids.name(tenant).finish())
     }
 
     /// The group of the mark that erases a tenant.
     pub fn of_mark(tenant: CheckedTenant<'_>) -> Self {
-        Self::own(GroupKind::Mark.name(tenant).finish())
+        Self(GroupKind::Mark.name(tenant).finish())
     }
 
     /// The group of the ids of a tenant's readings.
     pub fn of_reading_ids(tenant: CheckedTenant<'_>) -> Self {
-        Self::own(GroupKind::ReadingIds.name(tenant).finish())
-    }
-
-    /// The group of a tenant's readings with one version.
-    pub fn of_readings(tenant: CheckedTenant<'_>, version: &Version) -> Self {
-        Self::of_reading(tenant, version, None)
-    }
-
-    /// Like [`Self::of_readings`], but also embeds the text of `id`, which must be valid. The id is
-    /// omitted for a void.
-    pub fn of_reading(tenant: CheckedTenant<'_>, version: &Version, id: Option<&str>) -> Self {
-        let text = version.as_str();
-        let mut name =
-            String::with_capacity(3 + tenant.as_str().len() + text.len() + id.map_or(0, str::len));
-        let id = id.filter(|_| !version.is_void());
-        push_reading(&mut name, tenant, id, |name| name.push_str(text));
-        Self::own(name.into())
-    }
-
-    /// The version of a group of readings.
-    pub fn version(&self) -> Option<Version> {
-        self.reading().map(|(version, _)| version)
-    }
-
-    /// The version of a group of readings, and the text of the id if the name embeds it.
-    pub fn reading(&self) -> Option<(Version, Option<&str>)> {
-        self.reading_texts()
-            .map(|(version, id)| (Version::trusted(version), id))
-    }
-
-    /// Like [`Self::reading`], but borrows the text of the version.
-    #[inline]
-    pub fn reading_texts(&self) -> Option<(&str, Option<&str>)> {
-        match &self.0 {
-            Text::Own(text) => split_reading(text),
-            Text::Paged(name) => {
-                let (version, id) = name.texts();
-                Some((version, Some(id)))
-            }
-        }
-    }
-
-    /// The parts of the version in a group of readings; `None` for voids and other groups.
-    #[inline]
-    pub fn parts(&self) -> Option<VersionParts<'_>> {
-        match &self.0 {
-            Text::Own(text) => VersionParts::of(split_reading(text)?.0),
-            Text::Paged(name) => Some(name.parts()),
-        }
-    }
-
-    /// The [shape](VersionParts::shape) of a group of readings; empty for voids and other groups.
-    /// Reads only the start of the name.
-    #[inline]
-    pub fn shape(&self) -> &str {
-        match &self.0 {
-            Text::Own(text) => Labels::shape_of(after_tenant(text).unwrap_or_default()),
-            Text::Paged(name) => name.parts().shape(),
-        }
-    }
-
-    /// For a group of readings: the number of meters, and the bytes of the name without the id.
-    #[inline]
-    pub(super) fn reading_size(&self) -> Option<(usize, usize)> {
-        match &self.0 {
-            Text::Own(text) => split_reading(text).map(|(version, id)| {
-                let id_bytes = id.map_or(0, |id| id.len() + 1);
-                (meters_in(version).count(), text.len() - id_bytes)
-            }),
-            Text::Paged(name) => {
-                let layout = name.layout();
-                Some((layout.version.meters.into(), layout.version_end()))
-            }
-        }
-    }
-
-    /// The hash of the embedded id, if this process has computed it already.
-    #[inline]
-    pub fn id_hash(&self) -> Option<ItemHash> {
-        match &self.0 {
-            Text::Own(_) => None,
-            Text::Paged(name) => Some(name.layout().hash),
-        }
-    }
-
-    /// The text of a reading's id, if the name embeds it.
-    #[inline]
-    pub fn reading_id(&self) -> Option<&str> {
-        self.reading_texts()?.1
-    }
-
-    /// Removes the embedded id, if any.
-    pub(crate) fn forget_id(&mut self) {
-        let id_bytes = self.reading_id().map_or(0, |id| id.len() + 1);
-        let name = self.as_str();
-        *self = Self::own(name[..name.len() - id_bytes].into());
-    }
-
-    /// Whether this is a group of *extended* readings, which release 0.4 cannot read: the name
-    /// embeds an id, or the version exceeds the limits of that release.
-    #[inline]
-    pub fn is_extended(&self) -> bool {
-        self.reading_texts().is_some_and(|(version, id)| {
-            id.is_some()
-                || VersionParts::of(version).is_some_and(|parts| parts.exceeds_former_limits())
-        })
-    }
-
-    /// Whether this is a group of [provisional](Version::is_provisional) versions, which release
-    /// 0.11 would rank as readings.
-    #[inline]
-    pub fn is_provisional(&self) -> bool {
-        (self.reading_texts()).is_some_and(|(version, _)| is_provisional(version))
+        Self(GroupKind::ReadingIds.name(tenant).finish())
     }
 
     /// The group that holds the ids to which this group's keys refer.
     pub fn ids(&self) -> Self {
         match self.kind() {
-            GroupKind::ReadingIds | GroupKind::Readings => Self::of_reading_ids(self.tenant()),
+            GroupKind::ReadingIds => Self::of_reading_ids(self.tenant()),
             GroupKind::Horizon
             | GroupKind::Mark
             | GroupKind::Voids
@@ -353,11 +192,8 @@ impl GroupName {
     /// The kind of the group.
     #[inline]
     pub fn kind(&self) -> GroupKind {
-        match &self.0 {
-            // The default is never used: parsing rejects names of unknown kinds.
-            Text::Own(text) => GroupKind::try_of(text).unwrap_or(GroupKind::Ids),
-            Text::Paged(_) => GroupKind::Readings,
-        }
+        // The default is never used: parsing rejects names of unknown kinds.
+        GroupKind::try_of(&self.0).unwrap_or(GroupKind::Ids)
     }
 
     /// The tenant, if this is the group of its mark.
@@ -369,29 +205,7 @@ impl GroupName {
     /// The name as it is stored.
     #[inline]
     pub fn as_str(&self) -> &str {
-        match &self.0 {
-            Text::Own(text) => text,
-            Text::Paged(name) => name.as_str(),
-        }
-    }
-
-    /// The length of the name in bytes. Cheaper than that of [`Self::as_str`].
-    #[inline]
-    pub fn bytes(&self) -> usize {
-        match &self.0 {
-            Text::Own(text) => text.len(),
-            Text::Paged(name) => name.bytes.into(),
-        }
-    }
-
-    /// Loads the names of posted readings into the processor's cache. The loads do not depend on
-    /// each other, so the processor waits for many cache misses at the same time.
-    pub fn touch<'n>(names: impl Iterator<Item = &'n Self>) {
-        let touched = names.map(|name| match &name.0 {
-            Text::Own(_) => 0,
-            Text::Paged(name) => name.touch(),
-        });
-        std::hint::black_box(touched.sum::<usize>());
+        &self.0
     }
 
     /// Whether the group has a tenant's ids. Each sighting and each void needs its id there.
@@ -409,37 +223,13 @@ impl GroupName {
     /// The tenant whose keys these are. For a horizon, its digits stand in.
     #[inline]
     pub fn tenant(&self) -> CheckedTenant<'_> {
-        CheckedTenant(match &self.0 {
-            Text::Own(text) => tenant_of(text),
-            Text::Paged(name) => name.tenant(),
-        })
+        CheckedTenant(tenant_of(&self.0))
     }
 
     /// The tenant, if this is the group of its ids.
     pub fn into_tenant(self) -> Option<TenantName> {
         self.is_ids().then_some(TenantName(self))
     }
-}
-
-/// Appends the name of a group of readings. Returns the result of `push_version`.
-#[inline]
-pub(super) fn push_reading<T>(
-    name: &mut String,
-    tenant: CheckedTenant<'_>,
-    id: Option<&str>,
-    push_version: impl FnOnce(&mut String) -> T,
-) -> T {
-    if let Some(prefix) = GroupKind::Readings.prefix() {
-        name.push(prefix.into());
-    }
-    name.push_str(tenant.as_str());
-    name.push(SEPARATOR);
-    let pushed = push_version(name);
-    if let Some(id) = id {
-        name.push(ID_SEPARATOR);
-        name.push_str(id);
-    }
-    pushed
 }
 
 /// Extracts the tenant from a group's name. A malformed name is returned whole, and so fails
@@ -449,9 +239,6 @@ pub(crate) fn tenant_of(name: &str) -> &str {
     match GroupKind::try_of(name) {
         Some(GroupKind::Horizon) => horizon_of(name).map_or(name, |_| &name[1..]),
         Some(GroupKind::Mark | GroupKind::Voids | GroupKind::ReadingIds) => &name[1..],
-        Some(GroupKind::Readings) => {
-            split_at(&name[1..], SEPARATOR as u8).map_or(name, |(tenant, _)| tenant)
-        }
         Some(GroupKind::Sightings) => split(name).map_or(name, |(tenant, _)| tenant),
         Some(GroupKind::Ids) | None => name,
     }
@@ -463,25 +250,6 @@ fn horizon_of(name: &str) -> Option<Horizon> {
     let is_canonical = digits.len() == HORIZON_DIGITS && !digits.starts_with('+');
     let time_ms = digits.parse().ok().filter(|ms| is_canonical && *ms > 0)?;
     Some(Horizon::at_ms(time_ms))
-}
-
-/// The rest of the name of a group of readings, from its version on.
-#[inline]
-fn after_tenant(name: &str) -> Option<&str> {
-    let rest = name.strip_prefix(char::from(GroupKind::Readings.prefix()?))?;
-    split_at(rest, SEPARATOR as u8).map(|(_, reading)| reading)
-}
-
-/// Extracts the texts of the version and the id from the name of a group of readings.
-#[inline]
-fn split_reading(name: &str) -> Option<(&str, Option<&str>)> {
-    let reading = after_tenant(name)?;
-    Some(
-        match memchr::memrchr(ID_SEPARATOR as u8, reading.as_bytes()) {
-            Some(at) => (reading.get(..at)?, reading.get(at + 1..)),
-            None => (reading, None),
-        },
-    )
 }
 
 #[inline]
@@ -507,7 +275,7 @@ pub fn split_sightings(name: &[u8]) -> Option<(&[u8], Quarter)> {
 impl From<CheckedTenant<'_>> for GroupName {
     #[inline]
     fn from(checked: CheckedTenant<'_>) -> Self {
-        Self::own(SmolStr::new(checked.0))
+        Self(SmolStr::new(checked.0))
     }
 }
 
@@ -515,39 +283,6 @@ impl From<TenantName> for GroupName {
     #[inline]
     fn from(tenant: TenantName) -> Self {
         tenant.0
-    }
-}
-
-impl PartialEq for GroupName {
-    #[inline]
-    fn eq(&self, other: &Self) -> bool {
-        match (&self.0, &other.0) {
-            (Text::Own(one), Text::Own(other)) => one == other,
-            _ => self.as_str() == other.as_str(),
-        }
-    }
-}
-
-impl Eq for GroupName {}
-
-impl Hash for GroupName {
-    #[inline]
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.as_str().hash(state);
-    }
-}
-
-impl Ord for GroupName {
-    #[inline]
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.as_str().cmp(other.as_str())
-    }
-}
-
-impl PartialOrd for GroupName {
-    #[inline]
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
     }
 }
 
@@ -571,7 +306,7 @@ impl fmt::Display for GroupName {
             (GroupKind::Horizon, _) => f.write_str(" (horizon of an expiry)"),
             (GroupKind::Mark, _) => f.write_str(" (mark of its erasure)"),
             (GroupKind::Voids, _) => f.write_str(" (voids)"),
-            (GroupKind::ReadingIds | GroupKind::Readings, _) => f.write_str(" (readings)"),
+            (GroupKind::ReadingIds, _) => f.write_str(" (readings)"),
             (GroupKind::Sightings, Some(quarter)) => {
                 write!(f, " (events at Unix time {})", quarter.start_seconds())
             }

@@ -1,4 +1,4 @@
-//! Item hashes by group: the content of posts and of batches.
+//! The content of posts and of batches: item hashes by group, and readings.
 //!
 //! Invariant: the groups are sorted by name, without duplicates, each with at least one hash. Each
 //! item of a batch belongs to one post, and a new item is marked once, so exactly one post reports
@@ -6,12 +6,15 @@
 
 use std::borrow::Borrow;
 use std::iter::repeat_n;
-use std::ops::Deref;
+use std::sync::Arc;
 
 use smallvec::SmallVec;
 
 use super::name_order::each_ascending;
-use crate::{GroupKind, GroupName, ItemHash, MissedReading, Partition, Partitioning, Version};
+use crate::{
+    CheckedTenant, ChunkRow, GroupKind, GroupName, ItemHash, MissedReading, Partition,
+    Partitioning, ReadingBatch,
+};
 
 /// Hashes of items. One hash is stored inline, without an allocation, because a tenant often has
 /// only one item in a batch.
@@ -31,14 +34,13 @@ pub(crate) fn concatenated<'h>(parts: impl Iterator<Item = &'h [ItemHash]> + Clo
     hashes
 }
 
-/// The keys of one group, as hashes: a tenant's ids, its events of one quarter-hour, its voids, its
-/// mark, or its readings with one version.
+/// The keys of one group, as hashes: a tenant's ids, its events of one quarter-hour, its voids, or
+/// its mark.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TenantItems {
     /// The name of the group, which encodes the tenant, the [kind](Self::kind) of the keys, and any
-    /// quarter-hour, version or reading id. It equals the tenant's name only for
-    /// [`GroupKind::Ids`]; use [`GroupName::tenant`] to get the tenant. The field is called
-    /// `tenant` for compatibility with earlier releases.
+    /// quarter-hour. It equals the tenant's name only for [`GroupKind::Ids`]; use
+    /// [`GroupName::tenant`] to get the tenant.
     pub tenant: GroupName,
     /// The hashes of the items' ids. Duplicates are harmless.
     pub hashes: ItemHashes,
@@ -50,25 +52,6 @@ impl TenantItems {
     pub fn kind(&self) -> GroupKind {
         self.tenant.kind()
     }
-
-    /// About half the peak memory needed to commit the group's readings, in bytes. This can be
-    /// thousands of times their size in a post or batch. Excludes the text of ids, which the size
-    /// of a request body already limits.
-    #[inline]
-    pub fn readings_weight(&self) -> usize {
-        (self.tenant.reading_size()).map_or(0, |(meters, text_bytes)| {
-            self.hashes.len() * reading_weight(meters, text_bytes)
-        })
-    }
-}
-
-/// The [weight](TenantItems::readings_weight) of one reading, whose group has a name of
-/// `text_bytes` without the id.
-#[inline]
-pub(super) fn reading_weight(meters: usize, text_bytes: usize) -> usize {
-    /// Half the memory of a row, excluding its text.
-    const ROW_BYTES: usize = 64;
-    (1 + meters) * (ROW_BYTES + text_bytes)
 }
 
 /// Whether there are groups, and all of them are marks.
@@ -88,103 +71,129 @@ pub fn first_kind(groups: &[TenantItems]) -> GroupKind {
     groups.first().map_or(GroupKind::Ids, TenantItems::kind)
 }
 
-/// Whether any of the sorted `groups` holds readings or their ids.
-#[inline]
-pub fn has_readings(groups: &[TenantItems]) -> bool {
-    let mut others = groups
-        .iter()
-        .map(TenantItems::kind)
-        .take_while(|kind| *kind != GroupKind::Ids);
-    others.any(|kind| kind > GroupKind::Sightings)
-}
-
-/// Whether any of the sorted `groups` [is extended](GroupName::is_extended).
-pub fn has_extended(groups: &[TenantItems]) -> bool {
-    let mut others = groups
-        .iter()
-        .take_while(|group| group.kind() != GroupKind::Ids);
-    others.any(|group| group.tenant.is_extended())
-}
-
-/// Whether any of the sorted `groups` [is provisional](GroupName::is_provisional).
-pub fn has_provisional(groups: &[TenantItems]) -> bool {
-    let mut others = groups
-        .iter()
-        .take_while(|group| group.kind() != GroupKind::Ids);
-    others.any(|group| group.tenant.is_provisional())
-}
-
-/// Items sorted into groups. A post is grouped once, where it is parsed.
+/// The items of a post or a batch. A post is grouped once, where it is parsed. The *index* of an
+/// item counts the hashes of all groups first, and then the readings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct GroupedItems(Vec<TenantItems>);
-
-impl Deref for GroupedItems {
-    type Target = [TenantItems];
-
-    fn deref(&self) -> &[TenantItems] {
-        &self.0
-    }
+pub struct GroupedItems {
+    groups: Vec<TenantItems>,
+    /// Shared, because a post's answer refers to its readings. `None` instead of an empty batch.
+    readings: Option<Arc<ReadingBatch>>,
 }
 
 impl From<Vec<TenantItems>> for GroupedItems {
-    fn from(mut items: Vec<TenantItems>) -> Self {
-        items.retain(|group| !group.hashes.is_empty());
-        if items.is_sorted_by(|one, next| one.tenant < next.tenant) {
-            return Self(items);
+    fn from(mut groups: Vec<TenantItems>) -> Self {
+        groups.retain(|group| !group.hashes.is_empty());
+        if !groups.is_sorted_by(|one, next| one.tenant < next.tenant) {
+            groups = combined(&groups, |_| {});
         }
-        Self::combined(&items, |_| {})
+        Self::of_sorted(groups)
     }
 }
 
-impl GroupedItems {
-    /// Sorts `groups`, and merges groups with the same name. The sort is stable, so that the same
-    /// input always has the same form. Calls `visit` with each input index, in output order.
-    fn combined<G: Borrow<TenantItems>>(groups: &[G], mut visit: impl FnMut(usize)) -> Self {
-        let names = groups.iter().map(|group| group.borrow().tenant.as_str());
-        let mut sorted = Vec::new();
-        each_ascending(&names.collect::<Vec<_>>(), |indexes| {
-            let parts = indexes.iter().map(|index| &groups[*index].borrow().hashes);
-            let group = groups[indexes[0]].borrow().tenant.clone();
-            let hashes = concatenated(parts.map(ItemHashes::as_slice));
-            sorted.push(TenantItems {
-                tenant: group,
-                hashes,
-            });
-            indexes.iter().copied().for_each(&mut visit);
-        });
-        Self(sorted)
+impl From<ReadingBatch> for GroupedItems {
+    fn from(readings: ReadingBatch) -> Self {
+        Self::default().with_readings(readings)
     }
+}
 
+/// Sorts `groups`, and merges groups with the same name. The sort is stable, so that the same input
+/// always has the same form. Calls `visit` with each input index, in output order.
+fn combined<G>(groups: &[G], mut visit: impl FnMut(usize)) -> Vec<TenantItems>
+where
+    G: Borrow<TenantItems>,
+{
+    let names = groups.iter().map(|group| group.borrow().tenant.as_str());
+    let mut sorted = Vec::new();
+    each_ascending(&names.collect::<Vec<_>>(), |indexes| {
+        let parts = indexes.iter().map(|index| &groups[*index].borrow().hashes);
+        let group = groups[indexes[0]].borrow().tenant.clone();
+        let hashes = concatenated(parts.map(ItemHashes::as_slice));
+        sorted.push(TenantItems {
+            tenant: group,
+            hashes,
+        });
+        indexes.iter().copied().for_each(&mut visit);
+    });
+    sorted
+}
+
+impl GroupedItems {
     /// Takes groups that are sorted, distinct and not empty.
     pub(super) fn of_sorted(groups: Vec<TenantItems>) -> Self {
         debug_assert!(groups.is_sorted_by(|one, next| one.tenant < next.tenant));
-        Self(groups)
+        Self {
+            groups,
+            readings: None,
+        }
     }
 
-    pub(super) fn into_groups(self) -> Vec<TenantItems> {
-        self.0
+    /// The same groups, with these readings.
+    pub fn with_readings(self, readings: ReadingBatch) -> Self {
+        let readings = (!readings.is_empty()).then(|| Arc::new(readings));
+        Self { readings, ..self }
+    }
+
+    /// The items other than readings, sorted by group name.
+    #[inline]
+    pub fn groups(&self) -> &[TenantItems] {
+        &self.groups
+    }
+
+    /// The readings, in their order of arrival.
+    #[inline]
+    pub fn readings(&self) -> &ReadingBatch {
+        static NONE: ReadingBatch = ReadingBatch::new();
+        self.readings.as_deref().unwrap_or(&NONE)
+    }
+
+    /// The readings alone, without a copy.
+    pub fn only_readings(&self) -> Self {
+        Self {
+            groups: Vec::new(),
+            readings: self.readings.clone(),
+        }
+    }
+
+    /// The number of items, with duplicates.
+    #[inline]
+    pub fn len(&self) -> usize {
+        item_count(&self.groups) + self.readings().len()
+    }
+
+    /// Whether there are no items.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.groups.is_empty() && self.readings.is_none()
+    }
+
+    /// The tenants of all items, some more than once.
+    pub fn tenants(&self) -> impl Iterator<Item = CheckedTenant<'_>> {
+        let of_groups = self.groups.iter().map(|group| group.tenant.tenant());
+        of_groups.chain(self.readings().tenants())
     }
 
     /// Converts the items to voids of the same ids.
     pub fn into_voids(mut self) -> Self {
-        for group in &mut self.0 {
+        for group in &mut self.groups {
             group.tenant = GroupName::of_voids(group.tenant.tenant());
         }
-        self.0.into()
+        self.groups.into()
     }
 
     /// Converts the items to voids of the readings with the same ids.
-    pub fn into_reading_voids(mut self) -> Self {
-        for group in &mut self.0 {
-            group.tenant = GroupName::of_readings(group.tenant.tenant(), &Version::void());
-        }
-        self.0.into()
+    pub fn into_reading_voids(self) -> Self {
+        let voids = self.groups.iter().flat_map(|group| {
+            (group.hashes.iter()).map(|hash| (group.tenant.tenant(), ChunkRow::void(*hash)))
+        });
+        ReadingBatch::from_iter(voids).into()
     }
 
     /// Strips the text of ids from readings, leaving only their hashes.
-    pub fn without_ids(mut self) -> Self {
-        self.0.iter_mut().for_each(|group| group.tenant.forget_id());
-        self.0.into()
+    pub fn without_ids(self) -> Self {
+        let all = self.readings().iter();
+        let stripped = all.map(|(tenant, row)| (tenant, ChunkRow { id: "", ..row }));
+        let stripped = stripped.collect();
+        self.with_readings(stripped)
     }
 
     /// Merges the items of `posts`. Also returns which items belong to which post. Merging copies
@@ -201,32 +210,39 @@ impl GroupedItems {
         let mut groups = Vec::new();
         let mut runs = Vec::new();
         for (post, items) in (0_u32..).zip(&posts) {
-            groups.extend(items.iter());
-            runs.extend(items.iter().map(|group| (post, group.hashes.len() as u32)));
+            groups.extend(&items.groups);
+            runs.extend((items.groups.iter()).map(|group| (post, group.hashes.len() as u32)));
         }
         shares.runs.reserve(runs.len());
-        let merged = Self::combined(&groups, |index| shares.runs.push(runs[index]));
-        (merged, shares)
+        let groups = combined(&groups, |index| shares.runs.push(runs[index]));
+        let mut readings = ReadingBatch::new();
+        for (post, items) in (0_u32..).zip(&posts) {
+            if let Some(own) = &items.readings {
+                readings.reserve_for(own);
+                readings.extend(own.iter());
+                shares.runs.push((post, own.len() as u32));
+            }
+        }
+        (Self::of_sorted(groups).with_readings(readings), shares)
     }
 
     /// Splits the items by partition. Partitions without items are left out.
     pub fn split(self, partitioning: Partitioning) -> Vec<(Partition, Self)> {
+        let readings = split_readings(self.readings(), partitioning);
         // An eighth more than the mean, so that few parts have to reallocate.
-        let groups = item_count(&self) * 9 / 8 / usize::from(partitioning.count());
-        let part = || Self(Vec::with_capacity(groups.min(self.len())));
-        let parts = partitioning.all().map(|of| (of, part()));
-        let mut parts: Vec<_> = parts.collect();
-        for group in self.0 {
-            let of_tenant = partitioning.of_recent_tenant(&group.tenant);
+        let groups = item_count(&self.groups) * 9 / 8 / usize::from(partitioning.count());
+        let part = || Self::of_sorted(Vec::with_capacity(groups.min(self.groups.len())));
+        let mut parts = Vec::from_iter(partitioning.all().map(|of| (of, part())));
+        for group in self.groups {
+            let of_tenant = partitioning.of_recent_tenant(group.tenant.tenant());
             let index = |hash: &ItemHash| usize::from(of_tenant.of(hash).0);
             let first = group.hashes.first().map_or(0, index);
             if group.hashes.iter().all(|hash| index(hash) == first) {
-                let (_, Self(part)) = &mut parts[first];
-                part.push(group);
+                parts[first].1.groups.push(group);
                 continue;
             }
             for &hash in &group.hashes {
-                let (_, Self(part)) = &mut parts[index(&hash)];
+                let part = &mut parts[index(&hash)].1.groups;
                 match part.last_mut() {
                     Some(last) if last.tenant == group.tenant => last.hashes.push(hash),
                     _ => part.push(TenantItems {
@@ -236,9 +252,27 @@ impl GroupedItems {
                 }
             }
         }
+        for ((_, part), own) in parts.iter_mut().zip(readings) {
+            *part = std::mem::take(part).with_readings(own);
+        }
         parts.retain(|(_, part)| !part.is_empty());
         parts
     }
+}
+
+/// The readings of each partition; an empty list if there are none.
+fn split_readings(readings: &ReadingBatch, partitioning: Partitioning) -> Vec<ReadingBatch> {
+    if readings.is_empty() {
+        return Vec::new();
+    }
+    let of_tenants = (readings.tenants()).map(|tenant| partitioning.of_recent_tenant(tenant));
+    let of_tenants = Vec::from_iter(of_tenants);
+    let mut parts = vec![ReadingBatch::new(); partitioning.count().into()];
+    for ((tenant, row), owner) in readings.iter().zip(readings.owners()) {
+        let Partition(number) = of_tenants[*owner as usize].of(&row.hash);
+        parts[usize::from(number)].push(tenant, &row);
+    }
+    parts
 }
 
 /// A bit set of the items of a batch that were new, by the item's index in the batch.
@@ -256,6 +290,12 @@ impl NewBits {
         if let Some(bits) = self.0.get_mut(index / 64) {
             *bits |= 1 << (index % 64);
         }
+    }
+
+    /// Whether the item at `index` is marked.
+    #[inline]
+    pub fn has(&self, index: usize) -> bool {
+        (self.0.get(index / 64)).is_some_and(|bits| bits >> (index % 64) & 1 == 1)
     }
 
     /// Marks the first `items` items.
@@ -372,7 +412,7 @@ mod tests {
             let (tenants, shares) = GroupedItems::merge(grouped.into_iter());
             prop_assert_eq!(&tenants, &posts.concat().into());
             let mut seen = HashSet::new();
-            let items = tenants.iter().flat_map(|group| {
+            let items = tenants.groups().iter().flat_map(|group| {
                 group.hashes.iter().map(|hash| (group.tenant.clone(), *hash))
             });
             let items: Vec<_> = items.collect();

@@ -155,7 +155,7 @@ mod tests {
             }
             let groups =
                 map.into_iter().map(|(group, hashes)| TenantItems { tenant: group, hashes });
-            prop_assert_eq!(&grouper.finish()[..], groups.collect::<Vec<_>>());
+            prop_assert_eq!(grouper.finish().groups().to_vec(), groups.collect::<Vec<_>>());
         }
     }
 }

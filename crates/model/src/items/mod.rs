@@ -10,8 +10,6 @@ pub(crate) mod id_hasher;
 pub(crate) mod item;
 pub(crate) mod look_up;
 pub(crate) mod name_order;
-mod name_page;
 pub(crate) mod partition;
 pub(crate) mod post_kind;
 pub(crate) mod quarter;
-pub(crate) mod reading_grouper;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::items::group_name::tenant_of;
-use crate::{GroupName, ItemHash};
+use crate::{CheckedTenant, GroupName, ItemHash};
 
 /// The maximum number of partitions of a cluster.
 pub const PARTITIONS_MAX: u16 = 1024;
@@ -123,8 +123,7 @@ impl Partitioning {
     }
 
     /// Like [`Self::of_tenant`], but caches the tenant's hash.
-    pub(crate) fn of_recent_tenant(self, group: &GroupName) -> TenantPartitioning {
-        let tenant = group.tenant();
+    pub(crate) fn of_recent_tenant(self, tenant: CheckedTenant<'_>) -> TenantPartitioning {
         let hash = TENANT_HASHES.with_borrow_mut(|hashes| {
             hashes.get(tenant.as_str()).copied().unwrap_or_else(|| {
                 let hash = ItemHash::of_id(tenant.as_str());
@@ -241,7 +240,7 @@ mod tests {
             let tenant = TenantName::new(&number.to_string()).expect("valid");
             let partitioning = Partitioning::new(1 + (number % 64) as u16).expect("valid");
             let expected = partitioning.of_tenant(tenant.as_str());
-            assert_eq!(partitioning.of_recent_tenant(&tenant), expected);
+            assert_eq!(partitioning.of_recent_tenant(tenant.tenant()), expected);
             assert!(TENANT_HASHES.with_borrow(HashMap::len) <= CACHED_TENANTS_MAX);
         }
     }

@@ -123,73 +123,6 @@ impl Decimal {
     }
 }
 
-/// The value of a reading on its way into a version's text. Most senders write an amount as that
-/// text does, and then it is neither computed nor formatted.
-#[derive(Debug, Clone, Copy)]
-pub struct Amount<'t>(AmountForm<'t>);
-
-#[derive(Debug, Clone, Copy)]
-enum AmountForm<'t> {
-    /// The text form of a [`Decimal`] that is in the range of values.
-    Text(&'t str),
-    Number(Decimal),
-}
-
-impl<'t> Amount<'t> {
-    /// Reads what [`Decimal::value`] reads.
-    ///
-    /// # Errors
-    /// Those of `Decimal::value`.
-    #[inline]
-    pub fn parse(text: &'t str) -> Result<Self, DecimalError> {
-        let unsigned = text.strip_prefix('-').unwrap_or(text);
-        let number = UnsignedLiteral::of(unsigned).ok_or(DecimalError::Form)?;
-        let digits = number.whole.len();
-        let decimals = number.fraction.len();
-        let is_canonical = unsigned.len() == digits + decimals + usize::from(decimals > 0)
-            && digits <= VALUE_DIGITS as usize
-            && decimals <= DECIMALS
-            && !number.fraction.ends_with(b"0")
-            && text != "-0";
-        if is_canonical {
-            Ok(Self(AmountForm::Text(text)))
-        } else {
-            Decimal::value(text).map(Self::from)
-        }
-    }
-
-    /// Whether the amount is 0.
-    pub fn is_zero(&self) -> bool {
-        match self.0 {
-            AmountForm::Text(text) => text == "0",
-            AmountForm::Number(number) => number == Decimal::ZERO,
-        }
-    }
-
-    /// See [`Decimal::is_value`].
-    #[inline]
-    pub(crate) fn is_value(&self) -> bool {
-        match self.0 {
-            AmountForm::Text(_) => true,
-            AmountForm::Number(number) => number.is_value(),
-        }
-    }
-
-    #[inline]
-    pub(crate) fn write_to(&self, out: &mut String) {
-        match self.0 {
-            AmountForm::Text(text) => out.push_str(text),
-            AmountForm::Number(number) => _ = number.write_to(out),
-        }
-    }
-}
-
-impl From<Decimal> for Amount<'_> {
-    fn from(number: Decimal) -> Self {
-        Self(AmountForm::Number(number))
-    }
-}
-
 /// A JSON number without its sign.
 struct UnsignedLiteral<'t> {
     whole: &'t [u8],
@@ -380,18 +313,6 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn an_amount_is_written_as_its_decimal_is(
-            text in "-?(0|[019]|9{19,21})(\\.([05]{0,2}|[09]{11,13}))?(e-?[01])?",
-        ) {
-            let written = Amount::parse(&text).map(|amount| {
-                let mut written = String::new();
-                amount.write_to(&mut written);
-                written
-            });
-            prop_assert_eq!(written, Decimal::value(&text).map(|number| number.to_string()));
-        }
-
         #[test]
         fn it_adds_and_compares_as_integers_do(one: i64, other: i64) {
             let of = |units: i128| Decimal::value(&format!("{units}e-12")).expect("valid");

@@ -1,36 +1,21 @@
-//! Writes the text of a version from its fields, and notes where the parts of the text are.
+//! The checked fields of a version, before they are written as a text or as a row.
 //!
-//! Invariant: a [`VersionLayout`] yields the parts that [`VersionParts::of`] finds in the text.
+//! Invariant: the values and the dimensions of a draft are sorted by name, and within their limits.
 
 use std::cmp::Ordering;
 
 use super::{
-    DIMENSIONS_MAX, REVISION_MAX, ReadingError, VALUES_MAX, Version, VersionParts, check_dimension,
-    check_meter_name, push_names, push_rank, push_text,
+    DIMENSIONS_MAX, REVISION_MAX, ReadingError, VALUES_MAX, Version, check_dimension,
+    check_meter_name, push_names, push_text,
 };
-use crate::{Amount, Quarter, is_mark};
+use crate::{Decimal, Quarter, is_mark};
 
-/// The fields of a valid version, before they are written as its text.
+/// The fields of a valid version.
 pub struct VersionDraft<'d, S> {
-    revision: u64,
-    time_ms: u64,
-    values: &'d [(S, Amount<'d>)],
+    pub(crate) revision: u64,
+    pub(crate) time_ms: u64,
+    pub(crate) values: &'d [(S, Decimal)],
     dimensions: &'d [(S, S)],
-}
-
-/// The numbers of a version, and the offsets of its parts in its text, in bytes.
-#[derive(Clone, Copy)]
-pub(crate) struct VersionLayout {
-    revision: u64,
-    time_ms: u64,
-    names: u16,
-    texts: u16,
-    labels_end: u16,
-    values: u16,
-    /// The length of the text.
-    pub(crate) end: u16,
-    /// The number of meters.
-    pub(crate) meters: u8,
 }
 
 impl<'d, S: AsRef<str>> VersionDraft<'d, S> {
@@ -41,7 +26,7 @@ impl<'d, S: AsRef<str>> VersionDraft<'d, S> {
     #[inline]
     pub fn new(
         (revision, time_ms): (u64, u64),
-        values: &'d mut [(S, Amount<'_>)],
+        values: &'d mut [(S, Decimal)],
         dimensions: &'d mut [(S, S)],
     ) -> Result<Self, ReadingError> {
         let is_name = |name: &S| check_meter_name(name.as_ref()).is_ok();
@@ -52,8 +37,6 @@ impl<'d, S: AsRef<str>> VersionDraft<'d, S> {
         );
         sort_by_name(values)?;
         sort_by_name(dimensions)?;
-        let is_in_time = time_ms / 1_000 < Quarter::LAST.start_seconds() as u64;
-        let are_values = values.iter().all(|(_, value)| value.is_value());
         let own = dimensions
             .iter()
             .filter(|(name, _)| !is_mark(name.as_ref()));
@@ -61,10 +44,10 @@ impl<'d, S: AsRef<str>> VersionDraft<'d, S> {
             Err(ReadingError::Values)
         } else if dimensions.len() > DIMENSIONS_MAX && own.count() > DIMENSIONS_MAX {
             Err(ReadingError::Dimensions)
-        } else if revision > REVISION_MAX || !is_in_time || !are_values {
+        } else if !values.iter().all(|(_, value)| value.is_value()) {
             Err(ReadingError::Range)
         } else {
-            Ok(Self {
+            check_rank(revision, time_ms).map(|()| Self {
                 revision,
                 time_ms,
                 values,
@@ -73,66 +56,32 @@ impl<'d, S: AsRef<str>> VersionDraft<'d, S> {
         }
     }
 
-    /// The revision.
-    pub fn revision(&self) -> u64 {
-        self.revision
-    }
-
     /// The version, with a text of its own.
     pub fn to_version(&self) -> Version {
         let mut text = String::with_capacity(512);
-        self.write_to(&mut text);
-        Version(text.into())
+        self.write_labels(&mut text);
+        let values = self.values.iter().map(|(_, value)| *value);
+        Version::with_numbers(&mut text, self.revision, self.time_ms, values)
     }
 
-    /// Appends the text of the version.
+    /// Writes `meters/names/dimensions` into the empty `text`. Returns the length of the shape.
     #[inline]
-    pub(crate) fn write_to(&self, text: &mut String) -> VersionLayout {
-        let start = text.len();
-        let offset = |text: &str| (text.len() - start) as u16;
+    pub(crate) fn write_labels(&self, text: &mut String) -> usize {
         push_names(text, self.values.iter().map(|(name, _)| name.as_ref()));
-        let names = offset(text);
         push_names(text, self.dimensions.iter().map(|(name, _)| name.as_ref()));
-        let texts = offset(text);
+        let shape_bytes = text.len() - 1;
         for (_, dimension) in self.dimensions {
             push_text(text, dimension.as_ref());
         }
-        let labels_end = offset(text);
-        push_rank(text, self.revision, self.time_ms);
-        let values = offset(text) + 1;
-        for (_, value) in self.values {
-            text.push(',');
-            value.write_to(text);
-        }
-        VersionLayout {
-            revision: self.revision,
-            time_ms: self.time_ms,
-            names,
-            texts,
-            labels_end,
-            values,
-            end: offset(text),
-            meters: self.values.len() as u8,
-        }
+        shape_bytes
     }
 }
 
-impl VersionLayout {
-    /// Splits the `text` that was written with this layout.
-    #[inline]
-    pub(crate) fn parts<'v>(&self, text: &'v str) -> VersionParts<'v> {
-        let [names, texts, labels_end, values] =
-            [self.names, self.texts, self.labels_end, self.values].map(usize::from);
-        VersionParts {
-            labels: &text[..labels_end],
-            meters: &text[..names - 1],
-            names: &text[names..texts - 1],
-            texts: &text[texts..labels_end],
-            revision: self.revision,
-            time_ms: self.time_ms,
-            values: &text[values..],
-        }
-    }
+/// Checks the ranges of a revision and a time.
+#[inline]
+pub(crate) fn check_rank(revision: u64, time_ms: u64) -> Result<(), ReadingError> {
+    let is_in_time = time_ms / 1_000 < Quarter::LAST.start_seconds() as u64;
+    (revision <= REVISION_MAX && is_in_time).ok_or(ReadingError::Range)
 }
 
 /// Sorts by name, and checks that no name is repeated.

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::VersionParts;
-use crate::{Decimal, GroupName, ItemHash};
+use crate::{Decimal, ItemHash, TenantName, Version};
 
 /// The revision with which a sender cancels a spend.
 const CANCELLING_REVISION: u64 = 1;
@@ -69,10 +69,12 @@ pub enum Conflict {
 /// A posted reading with its [`Miss`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MissedReading {
-    /// The reading's tenant and version.
-    pub group: GroupName,
+    /// The reading's tenant.
+    pub tenant: TenantName,
     /// The hash of its id.
     pub hash: ItemHash,
+    /// Its version.
+    pub version: Version,
     /// Why it may not count.
     pub miss: Miss,
 }
@@ -80,7 +82,7 @@ pub struct MissedReading {
 impl MissedReading {
     /// The conflict that the miss is, if any.
     pub fn conflict(&self) -> Option<Conflict> {
-        let is_correction = || self.group.parts().is_some_and(VersionParts::is_correction);
+        let is_correction = || self.version.parts().is_correction();
         match self.miss {
             Miss::Conflicting => Some(Conflict::Conflicting),
             Miss::Outranked => is_correction().then_some(Conflict::Outranked),

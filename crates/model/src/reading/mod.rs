@@ -34,7 +34,7 @@ use thiserror::Error;
 
 use self::draft::{VersionDraft, sort_by_name};
 use self::reservation::{MARKS_MAX, Precedence};
-use crate::{Amount, Decimal, Quarter};
+use crate::{Decimal, Quarter};
 
 /// Maximum number of values in a reading.
 pub const VALUES_MAX: usize = 16;
@@ -50,10 +50,6 @@ pub const DIMENSION_BYTES_MAX: usize = 512;
 pub const REVISION_MAX: u64 = i64::MAX as u64;
 /// An upper bound on the length of a version's text, in bytes.
 pub const VERSION_BYTES_MAX: usize = 6_400;
-
-/// The limits of release 0.4: the bytes of a dimension, and the digits of a value.
-const FORMER_DIMENSION_BYTES_MAX: usize = 128;
-const FORMER_VALUE_DIGITS: u32 = 16;
 
 /// Why a part of a reading is not valid. Each message is worded to follow the part's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -142,13 +138,6 @@ impl<'v> Labels<'v> {
         }
     }
 
-    /// The meter and dimension names at the start of `text`: `meters/names`. Empty for a void.
-    #[inline]
-    pub fn shape_of(text: &str) -> &str {
-        let Labels { meters, names, .. } = Labels::of(text);
-        shape_in(text, meters, names)
-    }
-
     /// The dimension with this name; empty if there is none.
     pub fn dimension(self, name: &str) -> &'v str {
         let mut all = names_in(self.names).zip(texts_in(self.texts));
@@ -197,7 +186,7 @@ impl Version {
     ) -> Result<Self, ReadingError> {
         check_and_sort(values)?;
         check_and_sort(dimensions)?;
-        let values = (values.iter()).map(|(name, value)| (name.as_ref(), Amount::from(*value)));
+        let values = (values.iter()).map(|(name, value)| (name.as_ref(), *value));
         let mut values = SmallVec::<_, 8>::from_iter(values);
         let texts = (dimensions.iter()).map(|(name, text)| (name.as_ref(), text.as_ref()));
         let texts = texts.filter(|(_, text)| !text.is_empty());
@@ -258,7 +247,7 @@ impl Version {
         Some(Self::with_numbers(text, revision, time_ms, values))
     }
 
-    fn with_numbers(
+    pub(crate) fn with_numbers(
         text: &mut String,
         revision: u64,
         time_ms: u64,
@@ -480,14 +469,6 @@ impl<'v> VersionParts<'v> {
         names_in(self.meters).zip(names_in(self.values))
     }
 
-    /// Whether the version exceeds the limits of release 0.4.
-    pub fn exceeds_former_limits(self) -> bool {
-        texts_in(self.texts).any(|text| text.len() > FORMER_DIMENSION_BYTES_MAX)
-            || !self
-                .values()
-                .all(|(_, value)| value.has_digits(FORMER_VALUE_DIGITS))
-    }
-
     /// The value for `meter`, if any.
     pub fn value(self, meter: &str) -> Option<Decimal> {
         let at = names_in(self.meters).position(|name| name == meter)?;
@@ -632,17 +613,6 @@ pub(crate) mod tests {
             assert!(longest.as_str().len() < VERSION_BYTES_MAX);
             assert_eq!(Version::read(longest.as_str()), Some(longest));
         }
-    }
-
-    #[test]
-    fn the_former_limits_are_exceeded_by_one_byte_or_one_digit() {
-        let exceeds = |value: i64, bytes: usize| {
-            let made = version((0, 0), &[("a", value)], &[("d", &"x".repeat(bytes))]);
-            made.parts().exceeds_former_limits()
-        };
-        let greatest = 10_i64.pow(16) - 1;
-        assert!(!exceeds(greatest, 128) && !exceeds(-greatest, 0));
-        assert!(exceeds(greatest + 1, 1) && exceeds(-greatest - 1, 1) && exceeds(1, 129));
     }
 
     proptest! {

@@ -44,6 +44,9 @@ pub enum MeterQuestion {
     /// [`Self::ById`], with the scopes beside it.
     #[serde(skip)]
     Totals(Arc<TotalsOf>),
+    /// For [`MeterAnswer::flushed`]. Only a single node asks it, so it never travels.
+    #[serde(skip)]
+    Flushed(Vec<(TenantName, ItemHash)>),
 }
 
 impl From<MeterPageQuery> for MeterQuestion {
@@ -66,6 +69,7 @@ impl MeterQuestion {
             | Self::Versions(..)
             | Self::ById(..)
             | Self::Totals(_)
+            | Self::Flushed(_)
             | Self::Reserving(..)
             | Self::List(_) => None,
         }
@@ -78,7 +82,7 @@ impl MeterQuestion {
             Self::List(asked) => Some(&asked.tenant),
             Self::Totals(asked) => Some(&asked.tenant),
             Self::Reserving(TenantSpan::One(tenant), _) => Some(tenant),
-            Self::NamesIn(_) | Self::Reserving(TenantSpan::Prefix(_), _) => None,
+            Self::NamesIn(_) | Self::Flushed(_) | Self::Reserving(TenantSpan::Prefix(_), _) => None,
             Self::Page(asked) | Self::PageBetween(asked) => match &asked.tenants[..] {
                 [TenantSpan::One(tenant)] => Some(tenant),
                 _ => None,
@@ -97,6 +101,7 @@ impl MeterQuestion {
             | Self::Versions(..)
             | Self::ById(..)
             | Self::Reserving(..)
+            | Self::Flushed(_)
             | Self::Totals(_) => false,
         }
     }
@@ -141,6 +146,9 @@ pub struct MeterAnswer {
     /// The first tenants that have an estimate with a deadline: all, or [`RESERVING_TENANTS_MAX`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub reserving: BTreeSet<TenantName>,
+    /// How many of the requested ids may have rows on disk, by the filters of the runs.
+    #[serde(skip)]
+    pub flushed: usize,
     /// The number of reading ids in the store. The replica with more ids is more up to date, even
     /// if its sum is lower.
     pub ids: u64,
@@ -192,6 +200,7 @@ impl MeterAnswer {
         self.by_id.extend(other.by_id);
         self.expired.extend(other.expired);
         self.horizon = self.horizon.max(other.horizon);
+        self.flushed += other.flushed;
         self.ids += other.ids;
     }
 }

@@ -126,7 +126,7 @@ pub fn is_cancellation(
 
 /// Whether the text of a version is that of an estimate with a deadline, or of a release.
 #[inline]
-pub(crate) fn is_provisional(version: &str) -> bool {
+fn is_provisional(version: &str) -> bool {
     version.contains(PROVISIONAL_PREFIX)
         && VersionParts::of(version).is_some_and(|parts| parts.precedence().is_provisional())
 }
@@ -136,6 +136,11 @@ pub(crate) fn is_provisional(version: &str) -> bool {
 pub fn is_listed_alone(version: &str) -> bool {
     let is_release = || VersionParts::of(version).is_some_and(VersionParts::is_release);
     !(version.is_empty() || version.contains(RELEASED_DIMENSION) && is_release())
+}
+
+/// Whether each version with this shape [is listed alone](is_listed_alone).
+pub fn is_always_listed(shape: &str) -> bool {
+    (shape.split_once('/')).is_some_and(|(_, names)| names != RELEASED_DIMENSION)
 }
 
 /// The meter in which the trace of `meter` counts.

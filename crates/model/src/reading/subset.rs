@@ -6,8 +6,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::reservation::{has_mark, is_cancellation, is_estimate, may_be_cancellation};
-use super::{Labels, VersionParts, names_in};
-use crate::Decimal;
+use super::{Labels, names_in};
+use crate::{ChunkRow, Decimal, amounts};
 
 /// The readings that a total counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -66,14 +66,10 @@ impl Subset {
         }
     }
 
-    /// Like [`Self::has_entry`], for the parts of a version.
+    /// Like [`Self::has_entry`], for a row.
     #[inline]
-    pub fn has(self, meter: &str, entry: VersionParts<'_>) -> bool {
-        !self.may_lack(entry.revision, entry.names)
-            || self.has_entry(
-                meter,
-                (entry.revision, Labels::of(entry.labels)),
-                entry.amounts(),
-            )
+    pub fn has(self, meter: &str, row: &ChunkRow<'_>) -> bool {
+        self.is_all()
+            || self.has_entry(meter, (row.revision, row.labels()), amounts::all(row.amounts))
     }
 }

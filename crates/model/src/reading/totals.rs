@@ -92,6 +92,8 @@ impl Scope {
             LimitMeasure::Distinct(name) => Some(name),
             LimitMeasure::Sum | LimitMeasure::Count => None,
         };
+        let entry = (reading.revision, labels);
+        let is_in_subset = || (self.subset).has_entry(&self.meter, entry, reading.amounts());
         let mut needed = failed.clone().chain(counted);
         if !names_in(labels.meters).any(|meter| meter == self.meter) {
             Err(Mismatch::Meter(&self.meter))
@@ -99,7 +101,7 @@ impl Scope {
             Err(Mismatch::Period)
         } else if let Some(name) = needed.find(|name| labels.dimension(name).is_empty()) {
             Err(Mismatch::Dimension(name))
-        } else if failed.next().is_some() || !self.subset.has(&self.meter, reading) {
+        } else if failed.next().is_some() || !is_in_subset() {
             Err(Mismatch::OtherReadings)
         } else {
             Ok(())

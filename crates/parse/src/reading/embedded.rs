@@ -112,12 +112,11 @@ mod tests {
         };
         let posted = parse(&spec, body.as_bytes(), NOW_MS, rules);
         let posted = posted.map(|items| {
-            let group = &items.tenants[0].tenant;
-            let (version, id) = group.reading().expect("a reading");
+            let (tenant, row) = items.tenants.readings().get(0);
             ValidReading {
-                tenant: group.tenant().into(),
-                id: id.expect("an id").to_owned(),
-                version,
+                tenant: tenant.into(),
+                id: row.id.to_owned(),
+                version: row.version(),
             }
         });
         let embedded = EmbeddedReading {

@@ -12,7 +12,7 @@ use crate::faults::{Faults, ItemLocation, REPEATED, UNPAIRED, shortened};
 use crate::json::{Field, WrittenField, each_member, field_of_json};
 use crate::plain::{PlainField, plain_text};
 use headcount_model::{
-    Amount, DIMENSION_BYTES_MAX, DIMENSIONS_MAX, Decimal, STORED_DIMENSIONS_MAX, VALUES_MAX,
+    DIMENSION_BYTES_MAX, DIMENSIONS_MAX, Decimal, STORED_DIMENSIONS_MAX, VALUES_MAX,
     check_dimension, check_meter_name,
 };
 
@@ -33,9 +33,9 @@ pub(super) fn present(field: WrittenField<'_>) -> Option<Result<&str, &'static s
 type Parsed<T> = Result<Option<T>, String>;
 
 #[inline]
-fn amount(json: &str) -> Parsed<Amount<'_>> {
+fn amount(json: &str) -> Parsed<Decimal> {
     let unquoted = json.strip_circumfix('"', '"');
-    match Amount::parse(unquoted.unwrap_or(json)) {
+    match Decimal::value(unquoted.unwrap_or(json)) {
         Ok(amount) => Ok(Some(amount)),
         Err(_) => other_amount(json),
     }
@@ -43,14 +43,13 @@ fn amount(json: &str) -> Parsed<Amount<'_>> {
 
 /// Parses an amount that has escapes, or explains why `json` is no amount.
 #[cold]
-fn other_amount(json: &str) -> Parsed<Amount<'_>> {
+fn other_amount(json: &str) -> Parsed<Decimal> {
     let read = match (json.as_bytes().first(), field_of_json(json)) {
         (_, Field::Other(found)) => return Err(format!("must be a number, not {found}")),
         (Some(b'"'), text) => Decimal::value(text.text().unwrap_or_default()),
         _ => Decimal::value(json),
     };
-    read.map(|it| Some(it.into()))
-        .map_err(|why| why.to_string())
+    read.map(Some).map_err(|why| why.to_string())
 }
 
 #[inline]
@@ -93,7 +92,7 @@ impl MembersReader<'_, '_> {
         &mut self,
         mapping: &'a Mapping,
         fields: &ReadingFields<'a>,
-        amounts: &mut NamedMembers<'a, Amount<'a>>,
+        amounts: &mut NamedMembers<'a, Decimal>,
         texts: &mut NamedMembers<'a, Cow<'a, str>>,
     ) {
         let values = &mapping.values;

@@ -147,6 +147,7 @@ impl Query for MeterQuery {
             | MeterQuestion::NamesIn(_)
             | MeterQuestion::Totals(_)
             | MeterQuestion::Reserving(..)
+            | MeterQuestion::Flushed(_)
             | MeterQuestion::List(_) => true,
         }
     }
@@ -199,7 +200,7 @@ impl Query for MeterQuery {
                     && is_selected(&asked.tenant)
             }
             // The answer does not say which tenant each name belongs to.
-            MeterQuestion::NamesIn(_) => false,
+            MeterQuestion::NamesIn(_) | MeterQuestion::Flushed(_) => false,
             MeterQuestion::Reserving(..) => found.reserving.iter().any(is_selected),
             MeterQuestion::Names(tenant) => !found.names.is_empty() && is_selected(tenant),
             MeterQuestion::Versions(tenant, _) => {
@@ -228,6 +229,7 @@ impl Query for MeterQuery {
             MeterQuestion::Names(_)
             | MeterQuestion::NamesIn(_)
             | MeterQuestion::Reserving(..)
+            | MeterQuestion::Flushed(_)
             | MeterQuestion::List(_) => false,
         }
     }

@@ -16,11 +16,7 @@ use crate::state::frames;
 use crate::usage::UsageOf;
 use crate::verify::recount;
 use crate::{Store, StoreError, StoreReader};
-use headcount_model::{
-    Aggregate, DistinctOf, GroupName, ItemHash, ListOf, MeterPageQuery, MeterQuestion, Order,
-    Partitioning, Period, Quarter, Subset, TenantItems, TenantSpan, UsageKind, UsageMeasure,
-    Version,
-};
+use headcount_model::{Aggregate, DistinctOf, ItemHash, ListOf, MeterPageQuery, MeterQuestion, Order, Partitioning, Period, Quarter, Subset, TenantItems, TenantSpan, UsageKind, UsageMeasure, Version, ReadingBatch};
 use headcount_replication::{Generation, KeptGeneration, Position};
 
 /// Names and contents of a store's files.
@@ -209,13 +205,13 @@ fn insert_readings(store: &mut DiskStore, revision: u64) -> Result<(), StoreErro
     };
     // One tenant has a shared chunk, and one has pointers. The first id of each lacks its text.
     let ids = |tenant, count| (0..count).map(move |number| (tenant, number));
+    let mut readings = ReadingBatch::new();
     for (tenant, number) in ids(&small, 8).chain(ids(&large, 33)) {
         let id = number.to_string();
-        let group = GroupName::of_reading(tenant.tenant(), &version, (number > 0).then_some(&id));
-        store.insert(&group.ids(), &[ItemHash::of_id(&id)])?;
-        store.insert(&group, &[ItemHash::of_id(&id)])?;
+        let text = if number > 0 { &id } else { "" };
+        readings.add(tenant.tenant(), ItemHash::of_id(&id), text, &version);
     }
-    Ok(())
+    store.insert_readings(&readings).map(drop)
 }
 
 /// Queries the meter of the sample readings in every way.

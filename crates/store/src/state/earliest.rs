@@ -30,7 +30,7 @@ impl Earliest {
             | GroupKind::Horizon
             | GroupKind::Mark
             | GroupKind::ReadingIds
-            | GroupKind::Readings => None,
+            => None,
         }
     }
 

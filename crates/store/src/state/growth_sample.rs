@@ -85,7 +85,7 @@ impl GrowthSample {
                 GroupKind::Horizon
                 | GroupKind::Mark
                 | GroupKind::Sightings
-                | GroupKind::Readings => {}
+                => {}
             }
         }
     }

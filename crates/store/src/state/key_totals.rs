@@ -33,7 +33,7 @@ impl KeyTotals {
             GroupKind::Mark => &mut self.marks,
             GroupKind::Voids => &mut self.voids,
             GroupKind::Sightings => &mut self.sightings,
-            GroupKind::ReadingIds | GroupKind::Readings => &mut self.reading_ids,
+            GroupKind::ReadingIds => &mut self.reading_ids,
             GroupKind::Ids => &mut self.ids,
         }
     }

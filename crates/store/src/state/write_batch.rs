@@ -5,12 +5,15 @@
 
 use hashbrown::HashMap;
 
-use headcount_model::{ErasedTenants, GroupName, Horizon, ItemHash};
+use headcount_model::{ErasedTenants, GroupName, Horizon, ReadingBatch};
 use headcount_replication::BatchId;
 
 use super::key_totals::KeyTotals;
 use super::tenants::TenantTable;
 use crate::{Key, StoreError, TenantNumber};
+
+/// The most memory that staged readings keep between commits.
+const READINGS_BYTES_KEPT: usize = 2 << 20;
 
 /// Changes that the next commit makes: tenants that are new in the memtable, added counts, applied
 /// batches.
@@ -19,7 +22,10 @@ pub(crate) struct WriteBatch {
     tenants: Vec<GroupName>,
     numbers: HashMap<GroupName, TenantNumber>,
     added: Vec<(TenantNumber, u64)>,
-    readings: Vec<(GroupName, ItemHash)>,
+    /// The first versions of new ids. Each is a line, and its id's whole record.
+    pub(crate) firsts: ReadingBatch,
+    /// The other readings that change a record, in their order. They follow `firsts`.
+    pub(crate) readings: ReadingBatch,
     records: Vec<(BatchId, u32)>,
     complete: Option<bool>,
     erased: ErasedTenants,
@@ -54,22 +60,6 @@ impl WriteBatch {
         committed
             .number(group)
             .or_else(|| self.numbers.get(group).copied())
-    }
-
-    /// Like [`Self::number`] for each of `groups`, but waits for many cache misses at a time.
-    pub(crate) fn numbers<'n>(
-        &'n self,
-        groups: &'n [GroupName],
-        committed: &TenantTable,
-    ) -> impl Iterator<Item = Option<TenantNumber>> + use<'n> {
-        let unknown = TenantNumber(u32::MAX);
-        let mut numbers = Vec::new();
-        committed.numbers(groups.iter(), unknown, &mut numbers);
-        numbers.into_iter().zip(groups).map(move |(number, group)| {
-            (number != unknown)
-                .then_some(number)
-                .or_else(|| self.numbers.get(group).copied())
-        })
     }
 
     /// The name of the group with this number, committed or new.
@@ -125,21 +115,18 @@ impl WriteBatch {
         }
     }
 
-    /// Stages a reading that changes its id's record.
-    pub(crate) fn add_reading(&mut self, group: GroupName, hash: ItemHash) {
-        self.readings.push((group, hash));
+    /// All staged readings, in their order.
+    pub(crate) fn all_readings(&self) -> [&ReadingBatch; 2] {
+        [&self.firsts, &self.readings]
     }
 
-    /// The staged readings, in insertion order.
-    pub(crate) fn readings(&self) -> &[(GroupName, ItemHash)] {
-        &self.readings
+    pub(crate) fn has_readings(&self) -> bool {
+        self.all_readings().iter().any(|it| !it.is_empty())
     }
 
-    /// Whether any staged reading [is provisional](GroupName::is_provisional).
+    /// Whether any staged reading [is provisional](ReadingBatch::has_provisional).
     pub(crate) fn has_provisional(&self) -> bool {
-        self.readings
-            .iter()
-            .any(|(group, _)| group.is_provisional())
+        self.all_readings().iter().any(|it| it.has_provisional())
     }
 
     /// Records an applied batch.
@@ -214,7 +201,7 @@ impl WriteBatch {
     /// Whether the write batch is empty.
     pub(crate) fn is_empty(&self) -> bool {
         self.added.is_empty()
-            && self.readings.is_empty()
+            && !self.has_readings()
             && self.records.is_empty()
             && self.complete.is_none()
     }
@@ -224,7 +211,12 @@ impl WriteBatch {
         self.tenants.clear();
         self.numbers.clear();
         self.added.clear();
-        self.readings.clear();
+        for readings in [&mut self.firsts, &mut self.readings] {
+            readings.clear();
+            if readings.memory_bytes() > READINGS_BYTES_KEPT {
+                readings.shrink_to_fit();
+            }
+        }
         self.records.clear();
         self.complete = None;
         self.erased = ErasedTenants::default();

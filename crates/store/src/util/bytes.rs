@@ -7,6 +7,8 @@
 //! says what is wrong with them. The error for a damaged file needs its path and an offset, which
 //! only the caller knows. Both decoders share no more than the taking of bytes.
 
+use headcount_model::{take_signed, take_signed_64, take_varint};
+
 use headcount_model::SolePartition;
 
 /// Declares a struct of numbers and its layout: the fields one after the other, little-endian.
@@ -167,82 +169,20 @@ impl<'a> ByteCursor<'a> {
     /// Decodes an unsigned LEB128 integer (seven bits per byte, least significant first).
     #[inline]
     pub(crate) fn varint(&mut self) -> Option<u64> {
-        if let Some((&byte, rest)) = self.rest.split_first()
-            && byte < 0x80
-        {
-            self.rest = rest;
-            return Some(u64::from(byte));
-        }
-        self.long_varint()
+        take_varint(&mut self.rest)
     }
 
-    /// Decodes what [`put_signed`] appends.
+    /// Decodes what [`put_signed`](headcount_model::put_signed) appends.
     #[inline]
     pub(crate) fn signed(&mut self) -> Option<i128> {
-        let rest = self.rest;
-        self.signed_64().map(i128::from).or_else(|| {
-            self.rest = rest;
-            self.wide_signed()
-        })
+        take_signed(&mut self.rest)
     }
 
     /// Like `signed`, for a number that fits in 64 bits.
     #[inline]
     pub(crate) fn signed_64(&mut self) -> Option<i64> {
-        let zigzag = self.varint()?;
-        Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
+        take_signed_64(&mut self.rest)
     }
-
-    #[cold]
-    fn wide_signed(&mut self) -> Option<i128> {
-        let mut zigzag = 0_u128;
-        for shift in (0..128).step_by(7) {
-            let byte = self.u8()?;
-            zigzag |= u128::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed());
-            }
-        }
-        None
-    }
-
-    #[inline]
-    fn long_varint(&mut self) -> Option<u64> {
-        let mut value = 0_u64;
-        for shift in (0..64).step_by(7) {
-            let byte = self.u8()?;
-            let bits = u64::from(byte & 0x7f);
-            if shift == 63 && bits > 1 {
-                return None;
-            }
-            value |= bits << shift;
-            if byte & 0x80 == 0 {
-                return Some(value);
-            }
-        }
-        None
-    }
-}
-
-/// Appends a signed integer in LEB128, with its sign as the lowest bit (zigzag).
-#[inline]
-pub(crate) fn put_signed(out: &mut Vec<u8>, value: i128) {
-    let mut zigzag = (value << 1 ^ value >> 127).cast_unsigned();
-    while zigzag >= 0x80 {
-        out.push((zigzag as u8 & 0x7f) | 0x80);
-        zigzag >>= 7;
-    }
-    out.push(zigzag as u8);
-}
-
-/// Appends `value` in the encoding that [`ByteCursor::varint`] decodes.
-#[inline]
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push((value as u8 & 0x7f) | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
 }
 
 #[cfg(test)]
@@ -250,6 +190,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use headcount_model::put_varint;
 
     proptest! {
         #[test]

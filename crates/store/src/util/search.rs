@@ -2,6 +2,22 @@
 //!
 //! Invariant: the result does not depend on the hint.
 
+use std::ops::Range;
+
+/// The first of `rows` that does not satisfy `is_before`, or their end.
+#[inline]
+pub(crate) fn partition_point(mut rows: Range<usize>, is_before: impl Fn(usize) -> bool) -> usize {
+    while !rows.is_empty() {
+        let middle = rows.start.midpoint(rows.end);
+        if is_before(middle) {
+            rows.start = middle + 1;
+        } else {
+            rows.end = middle;
+        }
+    }
+    rows.start
+}
+
 /// Like [`slice::partition_point`], but first tries `hint` and the index after it.
 #[inline]
 pub(crate) fn partition_point_near<T>(

@@ -180,6 +180,6 @@ async fn verify_stored(cluster: &SimCluster) -> Result<(), String> {
 
 /// Whether a batch has the reading of a spend.
 pub(crate) fn are_in(batch: &Batch) -> bool {
-    let mut groups = batch.tenants().iter();
-    groups.any(|group| SPENDING.contains(&group.tenant.tenant().as_str()))
+    let mut tenants = batch.items().tenants();
+    tenants.any(|tenant| SPENDING.contains(&tenant.as_str()))
 }

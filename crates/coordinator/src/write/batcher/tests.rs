@@ -28,7 +28,7 @@ pub(crate) struct Scripted {
 impl Log for Scripted {
     async fn append(&self, batch: Arc<Batch>) -> Result<Option<NewItems>, AppendError> {
         let bytes_max = self.bytes_max.load(Ordering::Acquire);
-        if batch_bytes(batch.tenants()) > bytes_max {
+        if batch_bytes(batch.items()) > bytes_max {
             return Err(AppendError::TooLarge { bytes_max });
         }
         self.appended.lock().expect("not poisoned").push(batch);
@@ -403,7 +403,7 @@ async fn a_post_that_is_counted_in_part_is_not_reported_as_rejected() {
     let batcher = start(&log, usize::MAX);
     // One item fits into a part.
     log.bytes_max
-        .store(batch_bytes(&items(0)), Ordering::Release);
+        .store(batch_bytes(&items(0).into()), Ordering::Release);
     let three = [items(1), items(2), items(3)].concat();
     let post = tokio::spawn(async move { batcher.submit(three).await });
     let appended = || log.appended.lock().expect("not poisoned").len();

@@ -19,7 +19,7 @@ use crate::request::held_tokens::HeldTokens;
 use crate::request::known::VoidsParams;
 use crate::request::params::{PathParams, QueryParams, item_hash};
 use crate::response::{Whole, json};
-use headcount_model::{GroupName, PostKind, TenantItems};
+use headcount_model::{GroupedItems, PostKind, TenantItems, TenantName};
 use headcount_parse::{ERASED, ItemError, ParseError};
 
 /// Voids ids: removes them from the count and from every period, permanently.
@@ -89,19 +89,20 @@ pub(crate) async fn void_item(
     query: QueryParams,
 ) -> Result<Whole, Problem> {
     query.none()?;
-    void_one(&app, &grant, earlier, grant.tenant(&name)?.voids(), &id).await
+    let id = (grant.tenant(&name)?, id.as_str());
+    void_one(&app, &grant, earlier, id, GroupedItems::into_voids).await
 }
 
-/// Writes the void of one id to `group`.
+/// Writes the void of one id, of the kind that `into_void` makes.
 pub(crate) async fn void_one(
     app: &App,
     grant: &Grant,
     earlier: HeldTokens,
-    group: GroupName,
-    id: &str,
+    (tenant, id): (TenantName, &str),
+    into_void: fn(GroupedItems) -> GroupedItems,
 ) -> Result<Whole, Problem> {
     let void = TenantItems {
-        tenant: group,
+        tenant: tenant.into(),
         hashes: [item_hash(id)?].into(),
     };
     if app
@@ -120,7 +121,7 @@ pub(crate) async fn void_one(
     grant.take_items(1)?;
     let written = app
         .coordinator
-        .write_from(grant.sender(), vec![void].into())
+        .write_from(grant.sender(), into_void(vec![void].into()))
         .await;
     let receipt = written.inspect_err(|error| {
         if error.is_rejection() {

@@ -22,7 +22,7 @@ use crate::request::held_tokens::HeldTokens;
 use crate::request::known::{ReadingVoidsParams, ReadingsParams};
 use crate::request::params::{PathParams, QueryParams};
 use crate::response::Whole;
-use headcount_model::{GroupName, PostKind, Version};
+use headcount_model::{PostKind, GroupedItems};
 
 /// Adds readings: amounts with a time, for sums by period and dimension.
 ///
@@ -135,6 +135,6 @@ pub(crate) async fn void_reading(
     query: QueryParams,
 ) -> Result<Whole, Problem> {
     query.none()?;
-    let group = GroupName::of_readings(grant.tenant(&name)?.tenant(), &Version::void());
-    void_one(&app, &grant, earlier, group, &id).await
+    let id = (grant.tenant(&name)?, id.as_str());
+    void_one(&app, &grant, earlier, id, GroupedItems::into_reading_voids).await
 }

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use headcount_model::{Conflict, GroupName, ItemHash, MissedReading, VersionParts};
+use headcount_model::{Conflict, MissedReading, ReadingBatch};
 use headcount_parse::{PostedReading, Rival};
 use headcount_runtime::workers::off_workers_if;
 
@@ -30,49 +30,50 @@ pub(super) struct ReadingConflict {
     code: Conflict,
 }
 
-/// Whether a correction has lost to a reading before it in its own post.
-pub(super) fn is_outranked_in_post(reading: &PostedReading) -> bool {
-    let is_correction = || {
-        reading
-            .group
-            .parts()
-            .is_some_and(VersionParts::is_correction)
-    };
-    reading.rival == Some(Rival::Earlier) && is_correction()
+/// The readings of a post, each with its place in the body. A post of voids has no places.
+#[derive(Clone, Copy)]
+pub(super) struct Posted<'p> {
+    pub(super) readings: &'p ReadingBatch,
+    pub(super) places: &'p [PostedReading],
 }
 
-/// Identifies a reading, whether its group has kept the text of the id or not.
-fn identity(group: &GroupName, hash: ItemHash) -> (&str, Option<&str>, ItemHash) {
-    let version = group.reading_texts().map(|(version, _)| version);
-    (group.tenant().as_str(), version, hash)
-}
+impl<'p> Posted<'p> {
+    /// Whether a correction has lost to a reading before it in its own post.
+    fn is_outranked(self, at: usize) -> bool {
+        let version = || self.readings.chunk().row(at).version();
+        self.places[at].rival == Some(Rival::Earlier) && version().parts().is_correction()
+    }
 
-/// The first conflicts among `readings`, of which the store has reported `misses`.
-pub(super) fn conflicts(
-    readings: &[PostedReading],
-    misses: &[MissedReading],
-) -> Vec<ReadingConflict> {
-    off_workers_if(
-        !misses.is_empty() && readings.len() > SHORT_READINGS_MAX,
-        || {
+    /// The tenant of each correction that [is outranked](Self::is_outranked) in its post.
+    pub(super) fn outranked_tenants(self) -> impl Iterator<Item = &'p str> {
+        let lost = (0..self.places.len()).filter(move |at| self.is_outranked(*at));
+        lost.map(move |at| self.readings.get(at).0.as_str())
+    }
+
+    /// The first conflicts among the readings, of which the store has reported `misses`.
+    pub(super) fn conflicts(self, misses: &[MissedReading]) -> Vec<ReadingConflict> {
+        let is_long = !misses.is_empty() && self.places.len() > SHORT_READINGS_MAX;
+        off_workers_if(is_long, || {
             let stored = misses.iter().filter_map(|missed| {
-                Some((identity(&missed.group, missed.hash), missed.conflict()?))
+                let identity = (missed.tenant.as_str(), missed.hash, missed.version.clone());
+                Some((identity, missed.conflict()?))
             });
             let stored = HashMap::<_, _>::from_iter(stored);
-            let conflict = |reading: &PostedReading| {
-                let found = (!stored.is_empty()).then(|| identity(&reading.group, reading.hash));
-                let code = match found.and_then(|identity| stored.get(&identity)) {
-                    _ if is_outranked_in_post(reading) => Conflict::Outranked,
-                    Some(Conflict::Outranked) if reading.rival == Some(Rival::Later) => {
-                        return None;
-                    }
+            let conflict = |(at, place): (usize, &PostedReading)| {
+                let identity = (!stored.is_empty()).then(|| {
+                    let (tenant, row) = self.readings.get(at);
+                    (tenant.as_str(), row.hash, row.version())
+                });
+                let code = match identity.and_then(|identity| stored.get(&identity)) {
+                    _ if self.is_outranked(at) => Conflict::Outranked,
+                    Some(Conflict::Outranked) if place.rival == Some(Rival::Later) => return None,
                     code => *code?,
                 };
-                let index = reading.index;
+                let index = place.index;
                 Some(ReadingConflict { index, code })
             };
-            let all = readings.iter().filter_map(conflict);
+            let all = self.places.iter().enumerate().filter_map(conflict);
             all.take(LISTED_MAX).collect()
-        },
-    )
+        })
+    }
 }

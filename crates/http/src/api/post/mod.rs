@@ -18,7 +18,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use self::conflicts::{ReadingConflict, conflicts, is_outranked_in_post};
+use self::conflicts::{Posted, ReadingConflict};
 use self::declared::Declared;
 use self::validity::{LeftOut, Validity};
 use super::clock;
@@ -35,7 +35,7 @@ use crate::request::post_query::PostQuery;
 use crate::response::{Whole, whole};
 use crate::service_id;
 use headcount_model::{MissedReading, Misses, PostKind};
-use headcount_parse::{ByReason, Encoding, Findings, ItemError, Items, PostedReading};
+use headcount_parse::{ByReason, Encoding, Findings, ItemError, Items};
 use headcount_replication::Token;
 
 /// Maximum size of a body that is parsed on the thread that received it, in bytes. A longer one
@@ -123,8 +123,8 @@ impl Accepted {
     }
 
     /// Adds what became of a post's readings.
-    fn report(&mut self, readings: &[PostedReading], misses: &[MissedReading]) {
-        self.conflicts = conflicts(readings, misses);
+    fn report(&mut self, posted: Posted<'_>, misses: &[MissedReading]) {
+        self.conflicts = posted.conflicts(misses);
         let misses = Misses::from_iter(misses.iter().map(|missed| missed.miss));
         self.conflicting = Some(misses.conflicting);
         self.voided = Some(misses.voided);
@@ -374,32 +374,35 @@ impl<'a> Post<'a> {
         if !grant.is_valid(&app.keys) {
             return Err(unauthorized());
         }
-        grant.check_all(items.tenants.iter().map(|items| items.tenant.tenant()))?;
+        grant.check_all(items.tenants.tenants())?;
         grant.take_items(items.count)?;
         // From here on, the coordinator's admission limit accounts for the items.
         let held = (!items.left_out.is_empty()).then(|| permit.keep_only_errors());
+        if kind.is_void() {
+            // Warnings about ignored times and amounts do not apply to voids.
+            self.findings.doubtful = ByReason::default();
+            self.voids = Some(Voids::of(items.tenants.groups()));
+        }
         let groups = match kind {
             PostKind::Readings if !app.keeps_reading_ids => items.tenants.without_ids(),
             PostKind::Items | PostKind::Events | PostKind::Readings => items.tenants,
             PostKind::Voids => items.tenants.into_voids(),
             PostKind::ReadingVoids => items.tenants.into_reading_voids(),
         };
-        if kind.is_void() {
-            // Warnings about ignored times and amounts do not apply to voids.
-            self.findings.doubtful = ByReason::default();
-            self.voids = Some(Voids::of(&groups));
-        }
+        let sent = groups.only_readings();
+        let posted = Posted {
+            readings: sent.readings(),
+            places: &items.readings,
+        };
         let written = app.coordinator.write_from(grant.sender(), groups).await;
         let receipt = written.inspect_err(|error| {
             if error.is_rejection() {
                 grant.give_back(items.count);
             }
         })?;
-        let lost = items.readings.iter().filter(|it| is_outranked_in_post(it));
-        lost.for_each(|reading| {
-            app.flagged
-                .outranked(grant, reading.group.tenant().as_str())
-        });
+        for tenant in posted.outranked_tenants() {
+            app.flagged.outranked(grant, tenant);
+        }
         let token = (!partial || items.count > 0).then_some(receipt.token);
         let mut answer = Accepted {
             accepted: items.count,
@@ -412,7 +415,7 @@ impl<'a> Post<'a> {
             ..Accepted::default()
         };
         if answer.new.is_some() && kind == PostKind::Readings {
-            answer.report(&items.readings, &receipt.misses);
+            answer.report(posted, &receipt.misses);
         }
         Ok(match held {
             Some(permit) => permit.hold(answer.into_json()),

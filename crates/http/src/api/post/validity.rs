@@ -99,8 +99,11 @@ impl Validity {
     /// The erased and the forbidden tenants for a second pass, if the post needs one.
     #[inline]
     fn barred(&self, items: &Items) -> Option<(Option<Arc<ErasedTenants>>, BTreeSet<TenantName>)> {
-        let groups = || items.tenants.iter().map(|group| &group.tenant);
-        let erased = (self.erased.as_ref()).filter(|erased| groups().any(|it| erased.hides(it)));
+        let tenants = || items.tenants.tenants();
+        let has_any = |erased: &&Arc<ErasedTenants>| {
+            !erased.is_empty() && tenants().any(|tenant| erased.contains(tenant.as_str()))
+        };
+        let erased = self.erased.as_ref().filter(has_any);
         let Some(grant) = &self.restricted else {
             return erased.map(|erased| (Some(Arc::clone(erased)), BTreeSet::new()));
         };
@@ -108,7 +111,7 @@ impl Validity {
         if erased.is_none() && !leaves_out {
             return None;
         }
-        let forbidden = grant.forbidden(groups().map(|group| group.tenant()));
+        let forbidden = grant.forbidden(tenants());
         let forbidden = BTreeSet::from_iter(forbidden.map(TenantName::from));
         if !forbidden.is_empty() && !leaves_out {
             // The caller rejects the post exactly as it does without an erased tenant.
@@ -116,8 +119,8 @@ impl Validity {
         }
         // Invalid items are in no group, so their tenants were not checked against the key.
         let accessible = erased.map(|erased| {
-            let hidden = groups().filter(|group| erased.hides(group));
-            let hidden = hidden.map(|group| TenantName::from(group.tenant()));
+            let hidden = tenants().filter(|tenant| erased.contains(tenant.as_str()));
+            let hidden = hidden.map(TenantName::from);
             Arc::new(hidden.filter(|name| !forbidden.contains(name)).collect())
         });
         (accessible.is_some() || !forbidden.is_empty()).then_some((accessible, forbidden))

@@ -14,8 +14,8 @@ use crate::disk::DiskOptions;
 use crate::disk::chunk::record::ReadingRecord;
 use crate::fs::vfs::Files;
 use crate::state::{checkpoint, cold_epochs};
-use crate::{AllItems, Snapshot, StoreError, StoreReader};
-use headcount_model::{GroupName, ItemHash, TenantName};
+use crate::{AllItems, AllReadings, Snapshot, StoreError, StoreReader};
+use headcount_model::{GroupName, ItemHash, TenantName, Version};
 use headcount_replication::Position;
 
 /// A whole backup, and the directory of its files.
@@ -127,30 +127,35 @@ fn contains(newer: Snapshot, older: Snapshot) -> Result<bool, StoreError> {
             return Ok(false);
         }
     }
-    let id_of = |(group, hash): &Key| (TenantName::from(group.tenant()), *hash);
-    let mut held = keys(newer.readings).peekable();
+    let mut held = readings(newer.readings).peekable();
     let mut record = ReadingRecord::default();
     let mut last_id = None;
-    for reading in keys(older.readings) {
-        let reading = reading?;
-        let id = id_of(&reading);
+    for reading in readings(older.readings) {
+        let (id, version, text) = reading?;
         if last_id.replace(id.clone()).as_ref() != Some(&id) {
             record = ReadingRecord::default();
-            while take_if(&mut held, |key| id_of(key) < id)?.is_some() {}
-            while let Some((group, _)) = take_if(&mut held, |key| id_of(key) == id)? {
-                if let Some((version, id)) = group.reading() {
-                    record.add(&version, id.unwrap_or_default());
-                }
+            while take_if(&mut held, |(other, ..)| *other < id)?.is_some() {}
+            while let Some((_, version, text)) = take_if(&mut held, |(other, ..)| *other == id)? {
+                record.add(&version, &text);
             }
         }
-        let wins = (reading.0.reading()).is_none_or(|(version, id)| {
-            record.yields_to(&version, id.unwrap_or_default(), horizon)
-        });
-        if wins && !erased.hides(&reading.0) {
+        if record.yields_to(&version, &text, horizon) && !erased.hides(&id.0) {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+/// An id, one of its versions, and its text.
+type Reading = ((TenantName, ItemHash), Version, String);
+
+fn readings(all: AllReadings) -> impl Iterator<Item = Result<Reading, StoreError>> {
+    all.flat_map(|read| match read {
+        Ok(some) => Vec::from_iter(some.iter().map(|(tenant, row)| {
+            Ok(((tenant.into(), row.hash), row.version(), row.id.to_owned()))
+        })),
+        Err(error) => vec![Err(error)],
+    })
 }
 
 type Key = (GroupName, ItemHash);
@@ -168,10 +173,10 @@ fn keys(groups: AllItems) -> impl Iterator<Item = Result<Key, StoreError>> {
 }
 
 /// Takes the next key if it is wanted.
-fn take_if(
-    keys: &mut Peekable<impl Iterator<Item = Result<Key, StoreError>>>,
-    is_wanted: impl FnOnce(&Key) -> bool,
-) -> Result<Option<Key>, StoreError> {
+fn take_if<K>(
+    keys: &mut Peekable<impl Iterator<Item = Result<K, StoreError>>>,
+    is_wanted: impl FnOnce(&K) -> bool,
+) -> Result<Option<K>, StoreError> {
     keys.next_if(|next| next.as_ref().map_or(true, is_wanted))
         .transpose()
 }

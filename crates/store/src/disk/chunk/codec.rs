@@ -29,9 +29,9 @@ use std::ops::Range;
 use super::dimensions::{Column, SplitChunk};
 use super::numbers::{self, Short, length, put_bytes};
 use super::texts::{TextEncoder, Texts};
-use super::{Chunk, ChunkKind, Slot, meters_of, names_of, wide};
-use crate::util::bytes::{ByteCursor, put_varint};
-use headcount_model::{DIMENSION_BYTES_MAX, STORED_DIMENSIONS_MAX, VERSION_BYTES_MAX};
+use super::{ChunkKind};
+use crate::util::bytes::{ByteCursor};
+use headcount_model::{DIMENSION_BYTES_MAX, STORED_DIMENSIONS_MAX, VERSION_BYTES_MAX, Chunk, Slot, meters_of, names_of, put_varint};
 
 const MARKER: u8 = 0;
 /// A row takes at least one byte, except in summaries without sums. A chunk has fewer such rows.
@@ -107,10 +107,10 @@ impl Encoder {
     /// Appends a chunk to `out`.
     pub(crate) fn encode(&mut self, split: &SplitChunk<'_>, kind: ChunkKind, out: &mut Vec<u8>) {
         let chunk = split.chunk;
-        let slots = &split.chunk.slots;
+        let slots = split.chunk.slots();
         out.push(MARKER);
         put_varint(out, slots.len() as u64);
-        put_varint(out, chunk.shapes.len() as u64);
+        put_varint(out, chunk.shapes().len() as u64);
         self.texts.put(out, chunk.shapes());
         self.put_numbers(out, slots.iter().map(|slot| slot.shape.into()));
         self.put_times(out, slots, kind);
@@ -124,17 +124,18 @@ impl Encoder {
         };
         let zigzag = |count: i64| (count << 1 ^ count >> 63).cast_unsigned();
         self.put_numbers(out, slots.iter().map(count).map(zigzag));
-        put_varint(out, chunk.amounts.len() as u64);
+        let amounts = slots.iter().map(|slot| chunk.amounts_of(slot).len() as u64);
+        put_varint(out, amounts.sum());
         for slot in slots {
-            out.extend_from_slice(&chunk.amounts[wide(&slot.amounts)]);
+            out.extend_from_slice(chunk.amounts_of(slot));
         }
         for column in &split.columns {
             self.put_dimension(out, column);
         }
         if kind != ChunkKind::Summary {
-            let ids = slots.iter().map(|slot| &chunk.texts[wide(&slot.id)]);
+            let ids = slots.iter().map(|slot| chunk.id_of(slot));
             self.texts.put(out, ids);
-            for slot in slots.iter().filter(|slot| slot.id.is_empty()) {
+            for slot in slots.iter().filter(|slot| chunk.id_of(slot).is_empty()) {
                 out.extend_from_slice(&slot.hash.0);
             }
         }
@@ -271,9 +272,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::disk::chunk::ChunkRow;
     use crate::disk::chunk::projection::{Projection, WantedColumns};
     use crate::disk::chunk::record::ReadingRecord;
+    use headcount_model::ChunkRow;
     use crate::disk::chunk::rows::ForLookups;
     use crate::disk::chunk::stored_record::StoredRecord;
     use crate::disk::chunk::summary::Field;
@@ -330,8 +331,8 @@ mod tests {
                 let text = if *has_text { id } else { "" };
                 chunk.push(&ChunkRow::new(ItemHash::of_id(id), text, version, &mut buffer));
             }
-            chunk.sort(ChunkKind::Record);
-            Encoder::default().encode(&chunk.split(), ChunkKind::Record, &mut bytes);
+            ChunkKind::Record.sort(&mut chunk);
+            Encoder::default().encode(&SplitChunk::of(&chunk), ChunkKind::Record, &mut bytes);
             let intact = Arc::new(ForLookups.decode(&bytes, ChunkKind::Record).expect("decoded"));
             *at.get_mut(&mut bytes) = byte;
             let damaged = ForLookups.decode(&bytes, ChunkKind::Record).map(Arc::new);
@@ -360,7 +361,7 @@ mod tests {
                 let count = if *count < 0 { -1 } else { 1 };
                 chunk.push(&ChunkRow { count, is_first, ..row });
             }
-            Encoder::default().encode(&chunk.split(), ChunkKind::Line, &mut bytes);
+            Encoder::default().encode(&SplitChunk::of(&chunk), ChunkKind::Line, &mut bytes);
             let decoded = Columns::Hashes.decode(&bytes, ChunkKind::Line).expect("decoded");
             prop_assert!(decoded.rows().eq(chunk.rows()));
             let versions = decoded.rows().map(|row| row.version());

@@ -9,8 +9,7 @@ use hashbrown::HashMap;
 use smallvec::SmallVec;
 
 use super::numbers::{SHORT_ROWS_MAX, Short};
-use super::{Chunk, names_of, wide};
-use headcount_model::{DIMENSIONS_MAX, texts_in};
+use headcount_model::{DIMENSIONS_MAX, texts_in, Chunk, names_of};
 
 /// For each shape, the columns of its dimensions.
 pub(super) type ColumnsOf = SmallVec<SmallVec<usize, DIMENSIONS_MAX>, 1>;
@@ -108,19 +107,19 @@ pub(crate) struct SplitChunk<'c> {
     pub(super) columns: Vec<Column<'c>>,
 }
 
-impl Chunk {
-    pub(crate) fn split(&self) -> SplitChunk<'_> {
-        let schema = Schema::of(self.shapes());
-        let lengths = schema.lengths(self.slots.iter().map(|slot| slot.shape as usize));
+impl<'c> SplitChunk<'c> {
+    pub(crate) fn of(chunk: &'c Chunk) -> Self {
+        let schema = Schema::of(chunk.shapes());
+        let lengths = schema.lengths(chunk.slots().iter().map(|slot| slot.shape as usize));
         let mut columns = Vec::from_iter(lengths.into_iter().map(Column::with_capacity));
-        for slot in &self.slots {
-            let mut texts = texts_in(&self.texts[wide(&slot.texts)]);
+        for slot in chunk.slots() {
+            let mut texts = texts_in(chunk.texts_of(slot));
             for column in &schema.columns_of[slot.shape as usize] {
                 columns[*column].push(texts.next().unwrap_or_default());
             }
         }
-        SplitChunk {
-            chunk: self,
+        Self {
+            chunk,
             schema,
             columns,
         }

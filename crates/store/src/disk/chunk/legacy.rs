@@ -25,9 +25,9 @@
 use super::numbers::{length, take_bytes};
 use super::summary::{Detail, SummaryRange, put_fields};
 use super::texts::take_compressed;
-use super::{Chunk, ChunkKind, ChunkRow, ID_BYTES_MAX, NO_HASH, amounts};
+use super::{ChunkKind, ID_BYTES_MAX};
 use crate::util::bytes::ByteCursor;
-use headcount_model::{Decimal, Digest, ItemHash, Labels, VERSION_BYTES_MAX, names_in};
+use headcount_model::{Decimal, Digest, ItemHash, Labels, VERSION_BYTES_MAX, names_in, Chunk, ChunkRow, NO_HASH, amounts};
 
 const HAS_REVISIONS: u64 = 1;
 const HAS_COUNTS: u64 = 2;
@@ -61,9 +61,8 @@ pub(super) fn decode(bytes: &[u8], kind: ChunkKind, with_ids: bool) -> Option<Ch
         String::new()
     };
     let mut ids = ids.split_terminator('\0');
-    let mut chunk = Chunk::default();
+    let mut chunk = Chunk::with_capacity(count, 0, 0);
     let mut buffer = Vec::new();
-    chunk.slots.reserve_exact(count);
     for (mut row, meters) in rows.into_iter().zip(meters) {
         row.amounts = amounts::split_off(&mut packed, meters)?;
         if with_ids {
@@ -76,7 +75,7 @@ pub(super) fn decode(bytes: &[u8], kind: ChunkKind, with_ids: bool) -> Option<Ch
             ChunkKind::Summary => chunk.push(&upgraded_summary(row, &mut buffer)),
             ChunkKind::Record | ChunkKind::Line | ChunkKind::Pointer => chunk.push(&row),
         }
-        u32::try_from(chunk.texts.len()).ok()?;
+        u32::try_from(chunk.content_bytes()).ok()?;
     }
     let is_whole = !with_ids || ids.next().is_none() && cursor.remaining() == 0;
     (packed.is_empty() && is_whole).then_some(chunk)
@@ -84,11 +83,11 @@ pub(super) fn decode(bytes: &[u8], kind: ChunkKind, with_ids: bool) -> Option<Ch
 
 /// A row with these labels and default numbers, and the number of its meters.
 fn row_with(labels: &str) -> (ChunkRow<'_>, usize) {
-    let Labels { meters, texts, .. } = Labels::of(labels);
+    let Labels { meters, names, texts } = Labels::of(labels);
     let row = ChunkRow {
         hash: NO_HASH,
         id: "",
-        shape: Labels::shape_of(labels),
+        shape: (labels.get(..meters.len() + 1 + names.len())).unwrap_or_default(),
         texts,
         revision: 0,
         time_ms: 0,

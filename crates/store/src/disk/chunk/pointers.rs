@@ -11,9 +11,9 @@ use std::ops::RangeInclusive;
 
 use super::codec::{Decoder, unit_of};
 use super::numbers::{self, Short, length};
-use super::{Chunk, ChunkKind, NO_HASH, SortKey};
-use crate::util::bytes::{ByteCursor, put_varint};
-use headcount_model::ItemHash;
+use super::{ChunkKind, SortKey};
+use crate::util::bytes::{ByteCursor};
+use headcount_model::{ItemHash, Chunk, NO_HASH, put_varint};
 
 /// The bits that a stored prefix has beyond those that tell its neighbours apart. With them, fewer
 /// than one search in 64 reads a chunk of lines in vain.

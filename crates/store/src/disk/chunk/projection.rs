@@ -13,9 +13,9 @@ use super::dimensions::{Column, Schema};
 use super::numbers::{Short, take_bytes};
 use super::summary::{Detail, Field, SummaryRange};
 use super::texts::Texts;
-use super::{Chunk, ChunkKind, Slot, amounts, meters_of, names_of, wide};
+use super::{ChunkKind};
 use crate::util::bytes::ByteCursor;
-use headcount_model::{Decimal, EntryHasher, Precedence, Subset, has_mark, texts_in};
+use headcount_model::{Decimal, EntryHasher, Precedence, Subset, has_mark, texts_in, Chunk, Slot, amounts, meters_of, names_of};
 
 /// The columns that a query needs.
 #[derive(Default)]
@@ -219,18 +219,7 @@ impl WantedColumns<'_> {
 
     /// Projects a chunk in memory.
     pub(crate) fn project(&self, chunk: &Chunk, kind: ChunkKind) -> Projection {
-        self.project_part(chunk, 0..chunk.len(), kind)
-    }
-
-    /// Projects some rows of a chunk in memory.
-    pub(crate) fn project_part(
-        &self,
-        chunk: &Chunk,
-        part: Range<usize>,
-        kind: ChunkKind,
-    ) -> Projection {
-        let first = part.start;
-        let part = &chunk.slots[part];
+        let part = chunk.slots();
         let slots = part.iter();
         let indexes = self.indexes(chunk.shapes(), kind);
         let has_meter = slots
@@ -256,7 +245,7 @@ impl WantedColumns<'_> {
         };
         if self.may_lack_lines(chunk.shapes(), &rows.revisions, kind) {
             for (at, matches) in rows.matches.iter_mut().enumerate() {
-                let row = chunk.row(first + at);
+                let row = chunk.row(at);
                 let entry = (row.revision, row.labels());
                 *matches &= (self.subset).has_entry(self.meter, entry, amounts::all(row.amounts));
             }
@@ -264,7 +253,7 @@ impl WantedColumns<'_> {
         let mut hasher = self.hashes_rows(kind).then(EntryHasher::default);
         let value = |at: usize| {
             let index = indexes[part[at].shape as usize].filter(|_| rows.has_value(at))?;
-            let row = chunk.row(first + at);
+            let row = chunk.row(at);
             let value = amounts::nth(row.amounts, index);
             Some(hasher.as_mut().map_or(value, |hasher| {
                 let dimensions = names_of(row.shape).zip(texts_in(row.texts));
@@ -339,7 +328,7 @@ fn dimension_of(chunk: &Chunk, part: &[Slot], name: &str) -> Dimension {
     for slot in part {
         if let Some(position) = positions[slot.shape as usize] {
             column.push(
-                texts_in(&chunk.texts[wide(&slot.texts)])
+                texts_in(chunk.texts_of(slot))
                     .nth(position)
                     .unwrap_or_default(),
             );

@@ -11,11 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use smallvec::SmallVec;
 
-use crate::disk::chunk::ChunkRow;
-use headcount_model::{
-    GroupName, Horizon, ItemHash, TenantItems, TenantName, Version, VersionParts, Versions,
-    is_listed_alone,
-};
+use headcount_model::{ChunkRow, Horizon, ItemHash, ReadingBatch, TenantName, Version, Versions};
 
 /// See the module documentation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -112,13 +108,13 @@ impl ReadingRecord {
             .sum()
     }
 
-    /// The record as key groups, one per version, in version order.
-    pub(crate) fn groups(&self, tenant: &TenantName, hash: ItemHash) -> Vec<TenantItems> {
-        let group = |version| TenantItems {
-            tenant: GroupName::of_reading(tenant.tenant(), version, self.id.as_deref()),
-            hashes: [hash].into(),
-        };
-        self.versions.all().into_iter().map(group).collect()
+    /// Appends the record to `batch`, in version order.
+    pub(crate) fn add_to(&self, batch: &mut ReadingBatch, tenant: &TenantName, hash: ItemHash) {
+        let mut buffer = Vec::new();
+        for version in self.versions.all() {
+            let row = ChunkRow::new(hash, self.id(), version, &mut buffer);
+            batch.push(tenant.tenant(), &row);
+        }
     }
 }
 
@@ -241,17 +237,28 @@ impl RecordChange {
         new
     }
 
-    /// The change as a first version, if it is one.
-    pub(crate) fn as_first(&self) -> Option<FirstVersion> {
-        let is_first =
-            self.before.versions.is_empty() && self.after.versions.unordered().count() == 1;
-        let version = self.after.unexpired(self.horizon).filter(|_| is_first)?;
-        Some(FirstVersion {
-            hash: self.hash,
-            group: GroupName::of_reading(self.tenant.tenant(), version, self.after.id.as_deref()),
-            has_id: self.after.id.is_some(),
-            has_line: is_listed_alone(version.as_str()),
-        })
+    /// Whether the change adds only the first version of its id, whose line is also its record.
+    pub(crate) fn is_first(&self) -> bool {
+        self.before.versions.is_empty()
+            && self.after.versions.unordered().count() == 1
+            && self.effect().lines.len() == 1
+    }
+
+    /// Adds another part of the committed record.
+    pub(crate) fn extend(&mut self, part: &ReadingRecord) {
+        self.effect.take();
+        for record in [&mut self.before, &mut self.after] {
+            record.absorb(part);
+            record.is_partial = part.is_partial;
+            record.all_entries.clone_from(&part.all_entries);
+        }
+    }
+
+    /// The record that the id will have, for further readings that are judged by `horizon`.
+    pub(crate) fn edit(&mut self, horizon: Horizon) -> &mut ReadingRecord {
+        self.horizon = horizon;
+        self.effect.take();
+        &mut self.after
     }
 
     /// The id text to store with the new versions.
@@ -265,10 +272,16 @@ impl RecordChange {
 
     /// Passes the change's lines to `take`: removed entries with -1, added entries with 1. There
     /// are none before the horizon, where a purge may have removed the line to cancel.
-    pub(crate) fn each_line(&self, mut take: impl FnMut(&Version, &str, i64)) {
-        for (entry, sign) in &self.effect().lines {
-            let record = if *sign < 0 { &self.before } else { &self.after };
-            take(entry, record.id(), *sign);
+    pub(crate) fn each_line(&self, mut take: impl FnMut(&ChunkRow<'_>)) {
+        let is_first = self.is_first();
+        let mut buffer = Vec::new();
+        for (entry, count) in &self.effect().lines {
+            let record = if *count < 0 { &self.before } else { &self.after };
+            take(&ChunkRow {
+                count: *count,
+                is_first,
+                ..ChunkRow::new(self.hash, record.id(), entry, &mut buffer)
+            });
         }
     }
 
@@ -292,113 +305,6 @@ impl RecordChange {
                 if id != other_id || found().is_err() {
                     take(entry, sign);
                 }
-            }
-        }
-    }
-}
-
-/// The first version of a new id, as it was posted and not expired. Nearly every change is one, and
-/// this form needs no allocation.
-#[derive(Clone)]
-pub(crate) struct FirstVersion {
-    pub(crate) hash: ItemHash,
-    pub(crate) group: GroupName,
-    /// Whether the group has the text of the id.
-    pub(crate) has_id: bool,
-    /// `false` for a void and a release, and where only records are kept.
-    pub(crate) has_line: bool,
-}
-
-impl FirstVersion {
-    /// Builds its line, or else its record. Overwrites `buffer` with the packed amounts.
-    #[inline]
-    pub(crate) fn row<'f>(&'f self, buffer: &'f mut Vec<u8>) -> ChunkRow<'f> {
-        let parts = self.group.parts().unwrap_or_default();
-        ChunkRow {
-            is_first: self.has_line,
-            ..ChunkRow::of_parts(self.hash, self.texts().1, parts, buffer)
-        }
-    }
-
-    /// The texts of the version and of the id.
-    #[inline]
-    pub(crate) fn texts(&self) -> (&str, &str) {
-        let (version, id) = self.group.reading_texts().unwrap_or_default();
-        (version, id.filter(|_| self.has_id).unwrap_or_default())
-    }
-}
-
-/// A change that waits for its commit.
-pub(crate) enum StagedChange {
-    First(TenantName, FirstVersion),
-    Other(Box<RecordChange>),
-}
-
-impl StagedChange {
-    #[inline]
-    pub(crate) fn id(&self) -> (&TenantName, ItemHash) {
-        match self {
-            Self::First(tenant, first) => (tenant, first.hash),
-            Self::Other(change) => (&change.tenant, change.hash),
-        }
-    }
-
-    /// Passes the change's lines to `take`, each with its sign.
-    pub(crate) fn each_line(&self, mut take: impl FnMut(VersionParts<'_>, i64)) {
-        match self {
-            Self::Other(change) => change.each_line(|entry, _, sign| take(entry.parts(), sign)),
-            Self::First(_, first) => {
-                let line = first.group.parts().filter(|_| first.has_line);
-                line.into_iter().for_each(|line| take(line, 1));
-            }
-        }
-    }
-
-    /// Compares the records now, so that the commit need not do it under its lock.
-    #[inline]
-    pub(crate) fn prepare(&self) {
-        if let Self::Other(change) = self {
-            change.effect();
-        }
-    }
-
-    /// Whether further readings of the id may need [another part](Self::extend) of its record.
-    pub(crate) fn is_partial(&self) -> bool {
-        matches!(self, Self::Other(change) if change.before.is_partial)
-    }
-
-    /// Adds another part of the committed record.
-    pub(crate) fn extend(&mut self, part: &ReadingRecord) {
-        if let Self::Other(change) = self {
-            change.effect.take();
-            for record in [&mut change.before, &mut change.after] {
-                record.absorb(part);
-                record.is_partial = part.is_partial;
-                record.all_entries.clone_from(&part.all_entries);
-            }
-        }
-    }
-
-    /// Edits the record that the id will have.
-    pub(crate) fn update(&mut self, horizon: Horizon, edit: impl FnOnce(&mut ReadingRecord)) {
-        match self {
-            Self::Other(change) => {
-                change.horizon = horizon;
-                change.effect.take();
-                edit(&mut change.after);
-            }
-            Self::First(tenant, first) => {
-                let (version, id) = first.texts();
-                let mut after = ReadingRecord::default();
-                after.add(&Version::trusted(version), id);
-                edit(&mut after);
-                let id = (tenant.clone(), first.hash);
-                *self = Self::Other(Box::new(RecordChange::new(
-                    id,
-                    ReadingRecord::default(),
-                    after,
-                    horizon,
-                )));
             }
         }
     }

@@ -10,9 +10,10 @@ use super::codec::{Columns, Decoder, FixedColumns, decode_dimension, is_legacy};
 use super::dimensions::{ColumnsOf, Schema};
 use super::numbers::{Short, take_bytes};
 use super::texts::Texts;
-use super::{Chunk, ChunkKind, ChunkRow, ID_BYTES_MAX, NO_HASH, amounts, legacy};
+use super::{ChunkKind, ID_BYTES_MAX, legacy};
 use crate::util::bytes::ByteCursor;
-use headcount_model::{ItemHash, push_text};
+use crate::util::search::partition_point;
+use headcount_model::{ItemHash, push_text, Chunk, ChunkRow, NO_HASH, amounts};
 
 /// The most rows of an id that one memtable or run adds to a record at once, possibly under a lock.
 /// Tests reach wide ids with two rows.
@@ -137,7 +138,7 @@ fn decode(bytes: &[u8], kind: ChunkKind, with_ids: bool) -> Option<Chunk> {
     let mut chunk = Chunk::with_capacity(rows, columns.text_bytes(), packed.len());
     let left = columns.each_row(0..rows, packed, |row| {
         chunk.push(row);
-        u32::try_from(chunk.texts.len()).ok().map(drop)
+        u32::try_from(chunk.content_bytes()).ok().map(drop)
     })?;
     left.is_empty().then_some(chunk)
 }
@@ -201,7 +202,7 @@ impl Searchable {
     pub(crate) fn hash(&self, at: usize) -> ItemHash {
         match self {
             Self::Columns(columns, _) => columns.hash(at),
-            Self::Legacy(chunk) => chunk.slots[at].hash,
+            Self::Legacy(chunk) => chunk.slots()[at].hash,
         }
     }
 
@@ -209,7 +210,7 @@ impl Searchable {
     pub(crate) fn time_ms(&self, at: usize) -> u64 {
         match self {
             Self::Columns(columns, _) => columns.fixed.times_ms[at],
-            Self::Legacy(chunk) => chunk.time_ms(at),
+            Self::Legacy(chunk) => chunk.slots()[at].time_ms,
         }
     }
 
@@ -259,17 +260,4 @@ impl Searchable {
         }
         Some(())
     }
-}
-
-/// The first of `rows` that does not satisfy `is_before`, or their end.
-fn partition_point(mut rows: Range<usize>, is_before: impl Fn(usize) -> bool) -> usize {
-    while !rows.is_empty() {
-        let middle = rows.start.midpoint(rows.end);
-        if is_before(middle) {
-            rows.start = middle + 1;
-        } else {
-            rows.end = middle;
-        }
-    }
-    rows.start
 }

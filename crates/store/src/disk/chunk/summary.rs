@@ -23,8 +23,8 @@ use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 
 use super::dimensions::SplitChunk;
-use super::{Chunk, ChunkKind, ChunkRow, NO_HASH, amounts, meters_of, names_of};
-use headcount_model::{Decimal, Digest, EntryHasher, has_mark, push_text, texts_in};
+use super::{ChunkKind};
+use headcount_model::{Decimal, Digest, EntryHasher, has_mark, push_text, texts_in, Chunk, ChunkRow, NO_HASH, amounts, meters_of, names_of};
 
 /// The number of lines from which a summary pays off.
 pub(crate) const RANGE_LINES_MIN: usize = 256;
@@ -171,7 +171,7 @@ impl Grouping {
         }
         let mut known = HashMap::new();
         let mut numbers = Vec::with_capacity(lines.chunk.len());
-        for slot in &lines.chunk.slots {
+        for slot in lines.chunk.slots() {
             let own = lines.schema.columns_of[slot.shape as usize].iter();
             let codes = own.fold(0, |codes, at| {
                 codes << 8 | u128::from(*columns[*at].next().unwrap_or(&0))
@@ -253,7 +253,7 @@ impl Summary {
 
     /// Adds a sorted chunk of lines. Chunks must be added in time order.
     pub(crate) fn add(&mut self, lines: &SplitChunk<'_>) {
-        let slots = &lines.chunk.slots;
+        let slots = lines.chunk.slots();
         let Some((first, last)) = slots.first().zip(slots.last()) else {
             return;
         };
@@ -265,7 +265,7 @@ impl Summary {
         self.has_negative |= slots.iter().any(|slot| slot.count < 0);
         self.has_mark |= lines.chunk.shapes().any(has_mark);
         let groups_max = GROUPS_MAX.min(self.lines.max(RANGE_LINES_MIN) / LINES_PER_GROUP_MIN);
-        if lines.chunk.shapes.len() > groups_max && self.grouping.detail == Detail::Dimensions {
+        if lines.chunk.shapes().len() > groups_max && self.grouping.detail == Detail::Dimensions {
             // Each shape is a group, so dropping dimensions one by one cannot be enough.
             self.grouping.detail = Detail::Meters;
             self.regroup();
@@ -294,7 +294,7 @@ impl Summary {
     fn add_numbered(&mut self, lines: &SplitChunk<'_>, numbers: &[usize]) {
         let SplitChunk { chunk, schema, .. } = lines;
         let mut groups = Vec::new();
-        for ((line, slot), &number) in chunk.rows().zip(&chunk.slots).zip(numbers) {
+        for ((line, slot), &number) in chunk.rows().zip(chunk.slots()).zip(numbers) {
             if number == groups.len() {
                 groups.push((line, Totals::default()));
             }
@@ -436,7 +436,7 @@ mod tests {
                     &mut buffer,
                 ));
             }
-            summary.add(&lines.split());
+            summary.add(&SplitChunk::of(&lines));
         }
         summary.write_to(&mut out);
         assert_eq!(

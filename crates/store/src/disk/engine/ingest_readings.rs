@@ -4,12 +4,12 @@
 
 use super::shared::SharedEngine;
 use crate::disk::chunk::record::{ReadingRecord, RecordChange};
-use crate::disk::meters::facts::{Fact, IdFacts};
+use crate::disk::meters::facts::IdFacts;
 use crate::disk::meters::lookup::RecordLookup;
 use crate::disk::meters::records::IdRecord;
 use crate::disk::meters::spill::{Spill, SpillConfig};
 use crate::{CommittedState, StoreError};
-use headcount_model::{GroupName, ItemHash};
+use headcount_model::{ErasedTenants, ReadingBatch};
 
 /// The most ingested readings that are buffered before they are looked up.
 const ARRIVED_MAX: usize = 4_096;
@@ -17,10 +17,10 @@ const ARRIVED_MAX: usize = 4_096;
 /// The readings of an open ingest.
 #[derive(Default)]
 pub(crate) struct IngestReadings {
-    arrived: Vec<(GroupName, ItemHash)>,
+    arrived: ReadingBatch,
     /// The readings that changed a record on arrival. Redundant readings are not spilled.
     kept: Spill,
-    /// Whether any reading [is provisional](GroupName::is_provisional).
+    /// Whether any reading [is provisional](ReadingBatch::has_provisional).
     pub(super) has_provisional: bool,
 }
 
@@ -28,12 +28,14 @@ impl IngestReadings {
     pub(super) fn push(
         &mut self,
         shared: &SharedEngine,
-        group: &GroupName,
-        hashes: &[ItemHash],
+        readings: &ReadingBatch,
+        erased: &ErasedTenants,
     ) -> Result<(), StoreError> {
-        self.has_provisional = self.has_provisional || group.is_provisional();
-        for hash in hashes {
-            self.arrived.push((group.clone(), *hash));
+        self.has_provisional = self.has_provisional || readings.has_provisional();
+        for (tenant, row) in readings.iter() {
+            if !erased.contains(tenant.as_str()) {
+                self.arrived.push(tenant, &row);
+            }
             if self.arrived.len() >= ARRIVED_MAX {
                 self.look_up(shared)?;
             }
@@ -44,7 +46,7 @@ impl IngestReadings {
     fn look_up(&mut self, shared: &SharedEngine) -> Result<(), StoreError> {
         let arrived = std::mem::take(&mut self.arrived);
         let version = shared.version();
-        let facts = IdFacts::new(arrived.iter().map(|(group, hash)| (group, *hash)));
+        let facts = IdFacts::all_of(&arrived);
         let mut lookup = RecordLookup::new(&version.runs);
         let horizon = shared.committed.read().horizon();
         for facts in facts.by_id() {
@@ -52,7 +54,7 @@ impl IngestReadings {
             let hash = facts.hash;
             let stored = version.with_memtables(|all| lookup.find(all, tenant, hash))?;
             // Keeping a redundant void costs less than building a wide record to find out.
-            let stored = if stored.is_wide() && facts.all.iter().any(Fact::is_void) {
+            let stored = if stored.is_wide() && facts.rows().any(|row| row.is_void()) {
                 ReadingRecord::default()
             } else {
                 facts.part_of(stored, horizon)

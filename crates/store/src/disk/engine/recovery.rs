@@ -31,7 +31,7 @@ use crate::state::checkpoint::{self, Image};
 use crate::state::cold_epochs;
 use crate::state::key_totals::KeyTotals;
 use crate::{CommittedState, Key, StoreError};
-use headcount_model::{GroupName, Horizon, ItemHash};
+use headcount_model::{Horizon, ItemHash, ReadingBatch};
 
 /// Opens the store in `files`, or makes a new one if there is none. Returns its state, and the
 /// journal, which continues after the last commit.
@@ -317,7 +317,7 @@ const DEFERRED_MAX: usize = if cfg!(test) { 8 } else { 4_096 };
 #[derive(Default)]
 struct Deferred {
     wide_ids: BTreeSet<ItemHash>,
-    readings: Vec<(GroupName, ItemHash)>,
+    readings: ReadingBatch,
     /// What all their commits have in common.
     horizon: Horizon,
     with_lines: bool,
@@ -406,7 +406,7 @@ impl<'r> Replay<'r> {
     /// which may be far larger. Only corrections of flushed ids read runs.
     fn apply_readings(
         &mut self,
-        readings: &[(GroupName, ItemHash)],
+        readings: &ReadingBatch,
         with_lines: bool,
     ) -> Result<(), StoreError> {
         let horizon = self.committed.horizon();
@@ -416,19 +416,15 @@ impl<'r> Replay<'r> {
             self.apply_deferred()?;
             (self.deferred.horizon, self.deferred.with_lines) = (horizon, with_lines);
         }
-        let (later, now): (Vec<_>, Vec<_>) =
-            (readings.iter()).partition(|(_, hash)| self.deferred.wide_ids.contains(hash));
-        self.deferred.readings.extend(later.into_iter().cloned());
-        self.apply_facts(&IdFacts::new(
-            now.into_iter().map(|(group, hash)| (group, *hash)),
-        ))
+        let (later, now): (ReadingBatch, ReadingBatch) =
+            (readings.iter()).partition(|(_, row)| self.deferred.wide_ids.contains(&row.hash));
+        self.deferred.readings.extend(later.iter());
+        self.apply_facts(&IdFacts::all_of(&now))
     }
 
     fn apply_deferred(&mut self) -> Result<(), StoreError> {
         let readings = std::mem::take(&mut self.deferred.readings);
-        self.apply_facts(&IdFacts::new(
-            readings.iter().map(|(group, hash)| (group, *hash)),
-        ))
+        self.apply_facts(&IdFacts::all_of(&readings))
     }
 
     fn apply_facts(&mut self, facts: &IdFacts<'_>) -> Result<(), StoreError> {

@@ -55,7 +55,7 @@ impl Unflushed {
             let tenants = &memtable.tenants;
             ledger.absorb(&memtable.ledger);
             let readings = memtable.meters.excerpt(committed.erased());
-            other_bytes += readings.run_bytes() as u64;
+            other_bytes += readings.run_bytes as u64;
             meters.push(readings);
             for (number, name) in (0..).map(TenantNumber).zip(tenants.names()) {
                 if !committed.erased().hides(name) {

@@ -22,11 +22,16 @@ use crate::util::bytes::{FileSignature, append_checksum, layout};
 use crate::util::hash::random;
 use crate::{Key, StoreError, WriteBatch};
 
-/// Version 2: the numbers of tenants are those of the segment.
+/// Version 3: readings are packed.
 pub(crate) const FORMAT: FileSignature = FileSignature {
     magic: b"HCJS",
-    version: 2,
+    version: 3,
     what: "a journal segment",
+};
+/// Version 2: the numbers of tenants are those of the segment. Readings are named.
+const WITH_NAMES: FileSignature = FileSignature {
+    version: 2,
+    ..FORMAT
 };
 
 pub(crate) const HEAD_BYTES: usize = 64;
@@ -69,6 +74,8 @@ impl SegmentHead {
 
 /// The segment that commits are appended to.
 pub(crate) struct Journal {
+    /// `false` for a segment of version 2.
+    pub(crate) takes_readings: bool,
     file: DiskFile,
     /// The file's name, and its identity at the time it was opened.
     name: String,
@@ -144,6 +151,7 @@ impl Journal {
         files.settle_name(temporary, &name)?;
         let file = file.renamed(files.path(&name));
         Ok(Self {
+            takes_readings: true,
             id: file.id()?,
             file,
             name,
@@ -268,6 +276,7 @@ impl Journal {
 
 /// Reads a segment at opening. It writes nothing before [`Self::into_journal`].
 pub(crate) struct SegmentReader {
+    version: u32,
     file: DiskFile,
     segment: u64,
     salt: u64,
@@ -282,7 +291,12 @@ pub(crate) struct SegmentReader {
 impl SegmentReader {
     /// Opens the segment and checks its header.
     pub(crate) fn open(files: &dyn Files, segment: u64) -> Result<Self, StoreError> {
-        Self::open_as(files, segment, &FORMAT)
+        match Self::open_as(files, segment, &FORMAT) {
+            Err(StoreError::Version { found, .. }) if found == WITH_NAMES.version => {
+                Self::open_as(files, segment, &WITH_NAMES)
+            }
+            opened => opened,
+        }
     }
 
     /// Opens a segment of this format.
@@ -308,6 +322,7 @@ impl SegmentReader {
             return Err(file.damaged(len, "the file is shorter than when it was made"));
         }
         Ok(Self {
+            version: format.version,
             file,
             segment,
             salt: head.salt,
@@ -428,6 +443,7 @@ impl SegmentReader {
         }
         self.file.sync()?;
         Ok(Journal {
+            takes_readings: self.version == FORMAT.version,
             id: self.file.id()?,
             file: self.file,
             name: name(self.segment),

@@ -202,7 +202,7 @@ impl Manifest {
             GroupKind::Horizon | GroupKind::Mark | GroupKind::Voids => {
                 (self.is_dated, self.has_deletions) = (true, true)
             }
-            GroupKind::ReadingIds | GroupKind::Readings => {
+            GroupKind::ReadingIds => {
                 (self.is_dated, self.has_deletions) = (true, true);
                 self.lines_derived.get_or_insert(0);
             }

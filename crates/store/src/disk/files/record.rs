@@ -12,14 +12,15 @@
 //! count; each 16 bytes, with the index of its tenant among those of the segment). Then, unless
 //! both are empty: the prior ledger value for the id of each new sighting and void (u32 count, 0 if
 //! no id had a value; each a u32: 0 if the id was voided, its earliest quarter-hour plus 1, or all
-//! ones for no value); readings (u32 count; each the name of its group as above, and its hash).
-//! Zeros follow up to a multiple of [`ALIGN_BYTES`].
+//! ones for no value); named readings, which only version 2 has (u32 count; each its
+//! [name](headcount_model::reading_name) as above, and its hash); from version 3 on, any number of
+//! [packed batches](ReadingBatch::encode) of readings. Zeros follow up to a multiple of [`ALIGN_BYTES`].
 
 use crate::state::earliest::{Earliest, facts};
 use crate::state::tenants::TenantTable;
 use crate::util::bytes::{ByteCursor, layout};
 use crate::{KEY_BYTES, Key, TenantNumber, WriteBatch};
-use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash, SolePartition};
+use headcount_model::{GroupName, ItemHash, ReadingBatch, SolePartition};
 use headcount_replication::{BatchId, Epoch};
 
 /// Alignment of records in bytes.
@@ -89,16 +90,12 @@ pub(crate) fn encode(
     out.clear();
     out.resize(HEAD_BYTES, 0);
     encode_payload(out, staged, keys);
-    if !older.is_empty() || !staged.readings().is_empty() {
+    if !older.is_empty() || staged.has_readings() {
         out.extend_from_slice(&(older.len() as u32).to_le_bytes());
         out.extend(older.iter().flat_map(|earliest| earliest.0.to_le_bytes()));
-        out.extend_from_slice(&(staged.readings().len() as u32).to_le_bytes());
-        let bytes =
-            |(group, _): &(GroupName, _)| size_of::<u16>() + group.bytes() + ITEM_HASH_BYTES;
-        out.reserve(staged.readings().iter().map(bytes).sum::<usize>() + ALIGN_BYTES);
-        for (group, hash) in staged.readings() {
-            encode_name(out, group);
-            out.extend_from_slice(&hash.0);
+        out.extend_from_slice(&0_u32.to_le_bytes());
+        for readings in staged.all_readings() {
+            readings.encode(out);
         }
     }
     let payload = out.get(HEAD_BYTES..).unwrap_or_default();
@@ -152,7 +149,7 @@ pub(crate) struct Commit {
     pub(crate) keys: Vec<Key>,
     /// See [`Ledger::apply`](crate::disk::memtable::ledger::Ledger::apply).
     pub(crate) older: Vec<Earliest>,
-    pub(crate) readings: Vec<(GroupName, ItemHash)>,
+    pub(crate) readings: ReadingBatch,
 }
 
 impl Commit {
@@ -185,16 +182,21 @@ impl Commit {
         let (keys, _) = cursor.take(count * KEY_BYTES)?.as_chunks::<KEY_BYTES>();
         let keys = keys.iter().copied().map(Key).collect();
         let mut older = Vec::new();
-        let mut readings = Vec::new();
+        let mut readings = ReadingBatch::new();
         if cursor.remaining() > 0 {
             for _ in 0..cursor.count(size_of::<Earliest>())? {
                 older.push(Earliest(cursor.u32()?));
             }
             for _ in 0..cursor.count(TENANT_BYTES_MIN)? {
-                readings.push((decode_name(&mut cursor)?, ItemHash(cursor.array()?)));
+                let name = decode_text(&mut cursor)?;
+                readings.add_named(name, [ItemHash(cursor.array()?)]).ok()?;
+            }
+            let mut packed = cursor.take(cursor.remaining())?;
+            while !packed.is_empty() {
+                readings.extend(ReadingBatch::decode(&mut packed).ok()?.iter());
             }
         }
-        (cursor.remaining() == 0).then_some(Self {
+        Some(Self {
             complete,
             tenants,
             records,
@@ -250,8 +252,12 @@ fn encode_name(out: &mut Vec<u8>, group: &GroupName) {
 
 /// Decodes a tenant name with its length before it.
 pub(crate) fn decode_name(cursor: &mut ByteCursor<'_>) -> Option<GroupName> {
+    GroupName::new(decode_text(cursor)?).ok()
+}
+
+fn decode_text<'b>(cursor: &mut ByteCursor<'b>) -> Option<&'b str> {
     let bytes = usize::from(cursor.u16()?);
-    GroupName::new(std::str::from_utf8(cursor.take(bytes)?).ok()?).ok()
+    str::from_utf8(cursor.take(bytes)?).ok()
 }
 
 #[cfg(test)]

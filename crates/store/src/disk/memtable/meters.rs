@@ -1,79 +1,95 @@
-//! The readings of a memtable: records (versions by id), lines (signed entries by time) and shapes
-//! (line counts per meter and dimension names).
+//! The readings of a memtable: records (versions by id) and lines (signed entries by time).
 //!
 //! Invariant: the record of an id is the union of its rows here and in older memtables and runs.
-//! Lines and shapes are deltas: the changes made by this memtable's commits.
+//! Lines are deltas: the changes made by this memtable's commits.
 //!
-//! Rows are appended to chunks, which readers share. A full chunk of lines is sorted and
-//! summarized, so that a quota check does not walk a busy tenant's lines. A tenant gets
-//! chunks only once it has more than a [few](super::few) readings, or a correction.
+//! The rows of all tenants are in one list of [pages](super::pages). A tenant has only
+//! [their numbers](super::tenant_rows), and [one index](super::record_index) finds those of an id.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use super::excerpt::{Content, Excerpt, Readings};
-use super::few::FewReadings;
-use super::indexed::IndexedChunks;
-use crate::disk::chunk::ChunkRow;
-use crate::disk::chunk::record::{FirstVersion, RecordChange, StagedChange};
+use super::excerpt::{Excerpt, TenantExcerpt};
+use super::pages::Pages;
+use super::record_index::RecordIndex;
+use super::tenant_rows::TenantLines;
+use crate::disk::chunk::record::RecordChange;
 use crate::disk::chunk::stored_record::StoredRecord;
-use headcount_model::{ErasedTenants, ItemHash, MeterPageQuery, TenantName, TenantSpan};
+use crate::disk::run::section::Section;
+use crate::disk::sorter;
+use headcount_model::{
+    ChunkRow, ErasedTenants, ItemHash, MeterPageQuery, ReadingBatch, TenantName, TenantSpan,
+};
 
-/// The memory overhead per tenant, including its entry in an excerpt but not its name or rows.
-const TENANT_BYTES: usize = 160;
-/// The further overhead of a tenant that has chunks.
-const CHUNKED_BYTES: usize = 840;
+/// The memory of a tenant, including its entry in an excerpt but not its name.
+const TENANT_BYTES: usize = 224;
+/// The memory of a line besides its row: its number, and its pointer while a flush sorts them.
+const LINE_BYTES: usize = 2 * size_of::<u32>() + sorter::RECORD_BYTES;
+/// The same for a record, with its key while a flush sorts them.
+const RECORD_BYTES: usize = 4 * size_of::<u32>() + 32;
+/// A rough upper bound on the size of a row or key in a run, excluding texts and amounts.
+const RUN_ROW_BYTES: usize = 32;
 
-/// Changes one tenant's readings, and keeps account of the memtable's size.
+/// The numbers of a tenant's rows.
+struct TenantRows {
+    /// Stands for the tenant in the index.
+    number: u32,
+    lines: TenantLines,
+    records: Vec<u32>,
+}
+
+/// What the rows of all tenants share.
+#[derive(Default)]
+struct Rows {
+    pages: Pages,
+    index: RecordIndex,
+    /// The memory besides pages, index and shapes.
+    other_bytes: usize,
+    /// What the shapes take, in memory as in a run.
+    shapes_bytes: usize,
+    run_bytes: usize,
+}
+
+/// Adds rows of one tenant.
 struct TenantWriter<'m> {
-    tenant: &'m TenantName,
-    own: &'m mut Readings<IndexedChunks>,
-    buffer: &'m mut Vec<u8>,
-    bytes: &'m mut usize,
+    own: &'m mut TenantRows,
+    name_bytes: usize,
+    rows: &'m mut Rows,
 }
 
 impl TenantWriter<'_> {
     #[inline]
-    fn add_first(&mut self, first: &FirstVersion) {
-        match self.own {
-            Readings::Few(few) if few.has_room() => *self.bytes += few.push(first),
-            _ => self.update(|own, buffer| own.add_first(first, buffer)),
-        }
+    fn push(&mut self, row: &ChunkRow<'_>, other_bytes: usize) -> u32 {
+        self.rows.other_bytes += other_bytes;
+        self.rows.run_bytes += RUN_ROW_BYTES + row.id.len() + row.texts.len() + row.amounts.len();
+        self.rows.pages.push(row)
     }
 
-    /// A replayed journal has no [`FirstVersion`], and must need no more memory than its commits.
-    fn add(&mut self, change: &RecordChange) {
-        match change.as_first() {
-            Some(first) => self.add_first(&first),
-            None => self.update(|own, buffer| own.add(change, buffer)),
-        }
-    }
-
-    /// Changes the tenant's chunks, after moving its few readings there.
     #[inline]
-    fn update(&mut self, change: impl FnOnce(&mut IndexedChunks, &mut Vec<u8>)) {
-        if let Readings::Few(few) = self.own {
-            let mut own = Box::new(IndexedChunks::new(self.tenant));
-            for first in few.as_slice() {
-                own.add_first(first, self.buffer);
-            }
-            *self.bytes = *self.bytes + CHUNKED_BYTES + own.memory_bytes() - few.memory_bytes();
-            *self.own = Readings::Many(own);
+    fn push_line(&mut self, row: &ChunkRow<'_>) {
+        let number = self.push(row, LINE_BYTES);
+        let rows = &mut *self.rows;
+        if row.is_first {
+            rows.index.insert_first((self.own.number, row.hash), number);
         }
-        if let Readings::Many(own) = self.own {
-            let before = own.memory_bytes();
-            change(own, self.buffer);
-            *self.bytes = *self.bytes + own.memory_bytes() - before;
-        }
+        (self.own.lines).push((&rows.pages, number), self.name_bytes, &mut rows.shapes_bytes);
+    }
+
+    fn push_record(&mut self, row: &ChunkRow<'_>) {
+        let number = self.push(row, RECORD_BYTES);
+        // A run has the shape of a record once per chunk, and each record may have its own.
+        self.rows.run_bytes += row.shape.len();
+        let id = (self.own.number, row.hash);
+        self.rows.index.insert(&self.rows.pages, id, number);
+        self.own.records.push(number);
     }
 }
 
-/// The readings of a memtable, by tenant.
+/// The readings of a memtable.
 #[derive(Default)]
 pub(crate) struct Meters {
-    tenants: BTreeMap<TenantName, Readings<IndexedChunks>>,
-    bytes: usize,
-    buffer: Vec<u8>,
+    tenants: BTreeMap<TenantName, TenantRows>,
+    rows: Rows,
 }
 
 impl Meters {
@@ -83,13 +99,13 @@ impl Meters {
 
     /// Memory use in bytes, including what a flush needs.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        let rows = &self.rows;
+        rows.pages.memory_bytes() + rows.index.memory_bytes() + rows.other_bytes + rows.shapes_bytes
     }
 
     /// A rough upper bound on the bytes that these readings take in a run.
     pub(crate) fn run_bytes(&self) -> usize {
-        let each = self.tenants.iter();
-        each.map(|(tenant, own)| own.run_bytes(tenant)).sum()
+        self.rows.run_bytes + self.rows.shapes_bytes
     }
 
     /// Adds this memtable's rows of an id to `record`.
@@ -99,107 +115,117 @@ impl Meters {
         hash: ItemHash,
         record: &mut StoredRecord,
     ) {
-        match self.tenants.get(tenant) {
-            Some(Readings::Few(few)) => few.add_record(hash, &mut record.narrow),
-            Some(Readings::Many(own)) => own.add_record(hash, record),
-            None => {}
+        if let Some(own) = self.tenants.get(tenant) {
+            (self.rows.index).add_record(&self.rows.pages, (own.number, hash), record);
         }
     }
 
-    /// Adds a change to records, lines and shapes.
-    pub(crate) fn apply(&mut self, change: &RecordChange) {
-        self.writer(&change.tenant).add(change);
+    /// Adds lines. One that is a first version is also its id's record.
+    pub(crate) fn add_lines(&mut self, lines: &ReadingBatch) {
+        for (tenant, rows) in lines.series() {
+            let mut writer = self.writer(tenant.into());
+            rows.for_each(|at| writer.push_line(&lines.chunk().row(at)));
+        }
     }
 
-    /// Like `apply`, for several changes that all belong to one tenant.
-    pub(crate) fn apply_all(&mut self, changes: &[StagedChange]) {
-        let Some((tenant, _)) = changes.first().map(StagedChange::id) else {
-            return;
-        };
-        let mut writer = self.writer(tenant);
-        for change in changes {
-            match change {
-                StagedChange::First(_, first) => writer.add_first(first),
-                StagedChange::Other(change) => writer.add(change),
-            }
+    /// Adds a change to the lines and the records.
+    pub(crate) fn apply(&mut self, change: &RecordChange) {
+        let mut writer = self.writer(change.tenant.clone());
+        change.each_line(|line| writer.push_line(line));
+        if !change.is_first() {
+            self.keep(change);
         }
     }
 
     /// Adds a change to the records alone.
     pub(crate) fn keep(&mut self, change: &RecordChange) {
-        let mut writer = self.writer(&change.tenant);
-        match change.as_first() {
-            Some(first) => writer.add_first(&FirstVersion {
-                has_line: false,
-                ..first
-            }),
-            None => writer.update(|own, buffer| own.add_versions(change, buffer)),
+        let mut writer = self.writer(change.tenant.clone());
+        if change.supersedes_any() {
+            let id = (writer.own.number, change.hash);
+            let Rows { pages, index, .. } = writer.rows;
+            index.forget(pages, id, |row| change.supersedes(row));
+        }
+        let mut buffer = Vec::new();
+        for version in change.new_versions() {
+            writer.push_record(&ChunkRow::new(change.hash, change.id(), version, &mut buffer));
         }
     }
 
     /// Adds a row to the records.
     pub(crate) fn keep_row(&mut self, tenant: &TenantName, row: &ChunkRow<'_>) {
-        self.writer(tenant).update(|own, _| own.push_record(row));
+        self.writer(tenant.clone()).push_record(row);
     }
 
-    fn writer<'m>(&'m mut self, tenant: &'m TenantName) -> TenantWriter<'m> {
-        let own = self.tenants.entry(tenant.clone()).or_insert_with(|| {
-            self.bytes += TENANT_BYTES + 2 * tenant.as_str().len();
-            Readings::Few(FewReadings::default())
+    fn writer(&mut self, tenant: TenantName) -> TenantWriter<'_> {
+        let name_bytes = tenant.as_str().len();
+        let number = self.tenants.len() as u32;
+        let own = self.tenants.entry(tenant).or_insert_with(|| {
+            self.rows.other_bytes += TENANT_BYTES + 2 * name_bytes;
+            self.rows.run_bytes += Section::ALL.len() * (RUN_ROW_BYTES + name_bytes);
+            TenantRows {
+                number,
+                lines: TenantLines::default(),
+                records: Vec::new(),
+            }
         });
         TenantWriter {
-            tenant,
             own,
-            buffer: &mut self.buffer,
-            bytes: &mut self.bytes,
+            name_bytes,
+            rows: &mut self.rows,
         }
     }
 
     /// Adds all readings of a newer memtable.
     pub(crate) fn absorb(&mut self, other: &Self) {
+        let pages = &other.rows.pages;
         for (tenant, newer) in &other.tenants {
-            let mut writer = self.writer(tenant);
-            match newer {
-                Readings::Few(few) => few.as_slice().iter().for_each(|new| writer.add_first(new)),
-                Readings::Many(newer) => writer.update(|own, _| own.absorb(newer)),
+            let mut writer = self.writer(tenant.clone());
+            for lines in newer.lines.sorted(pages) {
+                lines.rows().for_each(|row| writer.push_line(&row));
+            }
+            for number in &newer.records {
+                writer.push_record(&pages.row(*number));
             }
         }
     }
 
-    /// An excerpt of all tenants that `erased` does not hide.
+    fn excerpt_with(&self, tenants: impl Iterator<Item = TenantExcerpt>) -> Excerpt {
+        Excerpt::new(self.rows.pages.clone(), tenants.collect(), self.run_bytes())
+    }
+
+    /// An excerpt of all tenants that `erased` does not hide, with their records.
     pub(crate) fn excerpt(&self, erased: &ErasedTenants) -> Excerpt {
-        let shown = self
-            .tenants
-            .iter()
-            .filter(|(tenant, _)| !erased.hides(tenant));
-        Excerpt::of(Content::Records, shown)
+        let shown = self.tenants.iter().filter(|(name, _)| !erased.hides(name));
+        self.excerpt_with(shown.map(|(name, own)| TenantExcerpt {
+            records: own.records.clone(),
+            ..lines_of((name, own))
+        }))
     }
 
-    /// An excerpt of one tenant's lines and shapes.
+    /// An excerpt of one tenant's lines.
     pub(crate) fn excerpt_of(&self, tenant: &TenantName) -> Excerpt {
-        Excerpt::of(Content::Lines, self.tenants.get_key_value(tenant))
+        self.excerpt_with(self.tenants.get_key_value(tenant).into_iter().map(lines_of))
     }
 
-    /// The shapes of some tenants.
-    pub(crate) fn shapes_in(&self, spans: &[TenantSpan]) -> Excerpt {
-        Excerpt::of(
-            Content::Shapes,
-            spans.iter().flat_map(|span| self.within(span)),
-        )
+    /// An excerpt of some tenants' lines.
+    pub(crate) fn excerpt_in(&self, spans: &[TenantSpan]) -> Excerpt {
+        let spanned = spans.iter().flat_map(|it| self.within(it, it.start()));
+        self.excerpt_with(spanned.map(lines_of))
     }
 
-    /// Like [`Self::shapes_in`], for the tenants that have added or cancelled an estimate.
-    pub(crate) fn marked_shapes_in(&self, span: &TenantSpan) -> Excerpt {
-        let marked = self.within(span).filter(|(_, own)| own.has_mark());
-        Excerpt::of(Content::Shapes, marked)
+    /// Like [`Self::excerpt_in`], for the tenants that have added or cancelled an estimate.
+    pub(crate) fn marked_in(&self, span: &TenantSpan) -> Excerpt {
+        let spanned = self.within(span, span.start());
+        let marked = spanned.filter(|(_, own)| own.lines.has_mark(&self.rows.pages));
+        self.excerpt_with(marked.map(lines_of))
     }
 
     fn within<'m>(
         &'m self,
         span: &'m TenantSpan,
-    ) -> impl Iterator<Item = (&'m TenantName, &'m Readings<IndexedChunks>)> {
-        let from = (Bound::Included(span.start()), Bound::Unbounded);
-        let tenants = self.tenants.range::<str, _>(from);
+        start: &'m str,
+    ) -> impl Iterator<Item = (&'m TenantName, &'m TenantRows)> {
+        let tenants = (self.tenants).range::<str, _>((Bound::Included(start), Bound::Unbounded));
         tenants.take_while(|(tenant, _)| span.has(tenant.as_str()))
     }
 
@@ -210,16 +236,24 @@ impl Meters {
         asked: &MeterPageQuery,
         erased: &ErasedTenants,
     ) -> (Excerpt, Option<TenantName>) {
-        let of_spans = asked.tenants.iter().flat_map(|span| {
-            let from = (Bound::Included(asked.start_in(span)), Bound::Unbounded);
-            let tenants = self.tenants.range::<str, _>(from);
-            tenants.take_while(|(tenant, _)| span.has(tenant.as_str()))
-        });
+        let spans = asked.tenants.iter();
+        let spanned = spans.flat_map(|span| self.within(span, asked.start_in(span)));
+        let has_meter = |own: &TenantRows| {
+            let mut meters = own.lines.meters(&self.rows.pages);
+            meters.any(|(meter, ..)| meter == asked.meter)
+        };
         let (tenants_max, _) = asked.limits();
-        let found =
-            of_spans.filter(|(tenant, own)| !erased.hides(tenant) && own.has_meter(&asked.meter));
-        let found = Vec::from_iter(found.take(tenants_max + 1));
-        let last = found.get(tenants_max).map(|(tenant, _)| (*tenant).clone());
-        (Excerpt::of(Content::Lines, found), last)
+        let found = spanned.filter(|(tenant, own)| !erased.hides(tenant) && has_meter(own));
+        let found = Vec::from_iter(found.take(tenants_max + 1).map(lines_of));
+        let last = found.get(tenants_max).map(|own| own.name.clone());
+        (self.excerpt_with(found.into_iter()), last)
+    }
+}
+
+fn lines_of((name, own): (&TenantName, &TenantRows)) -> TenantExcerpt {
+    TenantExcerpt {
+        name: name.clone(),
+        lines: own.lines.clone(),
+        records: Vec::new(),
     }
 }

@@ -4,11 +4,12 @@
 //! existing keys.
 
 pub(crate) mod excerpt;
-mod few;
-mod indexed;
 pub(crate) mod ledger;
 pub(crate) mod meters;
+pub(crate) mod pages;
+mod record_index;
 pub(crate) mod sorting;
+pub(crate) mod tenant_rows;
 pub(crate) mod view;
 
 use parking_lot::RwLock;

@@ -224,7 +224,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::disk::chunk::{Chunk, ChunkRow, NO_HASH};
+    use headcount_model::{Chunk, ChunkRow, NO_HASH};
     use headcount_model::{Decimal, MeterPageQuery, Version};
 
     #[test]

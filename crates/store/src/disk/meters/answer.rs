@@ -213,11 +213,11 @@ impl Begun {
                 (self.memory).extend(has_edges.then(|| meters.excerpt_of(&asked.tenant)));
             }
             MeterQuestion::Names(tenant) => self.memory.push(meters.excerpt_of(tenant)),
-            MeterQuestion::NamesIn(spans) => self.memory.push(meters.shapes_in(spans)),
+            MeterQuestion::NamesIn(spans) => self.memory.push(meters.excerpt_in(spans)),
             MeterQuestion::Reserving(span, _) if self.has_provisional => {
-                self.memory.push(meters.marked_shapes_in(span));
+                self.memory.push(meters.marked_in(span));
             }
-            MeterQuestion::Reserving(..) => {}
+            MeterQuestion::Reserving(..) | MeterQuestion::Flushed(_) => {}
             MeterQuestion::List(asked) => self.memory.push(meters.excerpt_of(&asked.tenant)),
             MeterQuestion::Versions(tenant, hash) => add_record(tenant, hash),
             MeterQuestion::ById(tenant, ids) => ids.iter().for_each(|id| add_record(tenant, id)),
@@ -230,8 +230,11 @@ impl Begun {
         if self.reads_nothing() {
             return Some(self.blank());
         }
-        let tenant = self.question.tenant()?;
         let work = Work::new(&|rows| rows > QUICK_ROWS_MAX);
+        if matches!(self.question, MeterQuestion::Flushed(_)) {
+            return self.read(runs, &work, None).ok();
+        }
+        let tenant = self.question.tenant()?;
         let ids = match &self.question {
             MeterQuestion::ById(_, ids) => ids,
             MeterQuestion::Totals(asked) => &asked.ids,
@@ -240,7 +243,7 @@ impl Begun {
         let is_quick = ids.len() <= QUICK_IDS_MAX
             && !self.records.values().any(StoredRecord::is_wide)
             && self.scope_edges().all(|times| is_in_memory(&times, runs))
-            && !may_have(runs, tenant, ids);
+            && !ids.iter().any(|hash| may_have(runs, tenant, *hash));
         is_quick.then(|| self.read(&[], &work, None).ok())?
     }
 
@@ -353,6 +356,10 @@ impl Begun {
                 let tenants = (span, after.as_ref());
                 found.reserving =
                     estimates::reserving_tenants(shapes, tenants, &self.erased, work)?;
+            }
+            MeterQuestion::Flushed(ids) => {
+                let flushed = ids.iter().filter(|(of, hash)| may_have(runs, of, *hash));
+                found.flushed = flushed.count();
             }
             MeterQuestion::List(asked) => found.list = list::page(asked, runs, &self.memory, work)?,
         }

@@ -14,11 +14,12 @@ use parking_lot::Mutex;
 use super::query::{ColumnQuery, SelectedRow};
 use super::work::{ReadStop, Work};
 use crate::disk::chunk::projection::{Projection, WantedColumns};
-use crate::disk::chunk::{Chunk, ChunkKind, SortKey};
+use crate::disk::chunk::{ChunkKind, SortKey};
+use crate::disk::memtable::pages::Selection;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
 use crate::util::threads::on_threads;
-use headcount_model::TenantName;
+use headcount_model::{TenantName};
 
 /// The most pieces that wait. Tests reach all paths.
 const PIECES_MAX: usize = if cfg!(test) { 8 } else { 4_096 };
@@ -38,10 +39,10 @@ static PARALLEL: Mutex<()> = Mutex::new(());
 pub(super) type SharedVisit<'v> =
     &'v mut (dyn FnMut(&Projection, Vec<SelectedRow>) -> Result<(), ReadStop> + Send);
 
-/// The lines of one summary within some times.
+/// A few hundred lines, or those of one summary, within some times.
 pub(super) enum Piece<'p> {
     Stored(&'p Run, Range<u64>),
-    InMemory(&'p Chunk, Range<u64>),
+    InMemory(Selection<'p>, Range<u64>),
 }
 
 /// Passes the chunks that have a tenant's lines within `times` to `take`.
@@ -100,7 +101,7 @@ impl<'b> UnreadPieces<'b, '_> {
         for piece in pieces {
             match piece {
                 Piece::InMemory(lines, times) => {
-                    let lines = Arc::new(wanted.project(lines, ChunkKind::Line));
+                    let lines = Arc::new(wanted.project(&lines.to_chunk(), ChunkKind::Line));
                     self.add(&mut decoded, &lines, times)?;
                 }
                 Piece::Stored(run, times) => {

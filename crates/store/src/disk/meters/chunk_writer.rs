@@ -10,15 +10,18 @@
 //! A *small* tenant has at most [`SMALL_ROWS_MAX`] rows. It shares a chunk with its neighbours, and
 //! needs no pointers.
 
+use smallvec::SmallVec;
+
 use super::pointer_writer::PointerWriter;
 use crate::StoreError;
+use crate::disk::chunk::dimensions::SplitChunk;
 use crate::disk::chunk::codec::Encoder;
 use crate::disk::chunk::sharers::{SHARED_ROWS_MAX, Sharers};
 use crate::disk::chunk::summary::{RANGE_LINES_MIN, Summary};
-use crate::disk::chunk::{Chunk, ChunkKind, ChunkRow, SortKey};
+use crate::disk::chunk::{ChunkKind, SortKey, first_versions};
 use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
 use crate::disk::run::writer::RunWriter;
-use headcount_model::{GroupName, ItemHash, Quarter, TenantName};
+use headcount_model::{GroupName, ItemHash, Quarter, TenantName, Chunk, ChunkRow, Slot, meters_of};
 
 /// The row count at which a chunk of records is full. A lookup decodes the whole chunk.
 const RECORDS_MAX: usize = 128;
@@ -31,6 +34,14 @@ const CHUNK_BYTES_MAX: usize = 64 << 10;
 /// A tenant's summaries are buffered until all its lines are written. Each time the buffer grows by
 /// this many bytes, the range length doubles, so that memory grows only logarithmically.
 const WAITING_STEP_BYTES: usize = 2 << 20;
+
+/// The signed number of values in a chunk of lines.
+fn values_in(lines: &Chunk) -> i64 {
+    let meters = lines.shapes().map(|shape| meters_of(shape).count() as i64);
+    let meters = SmallVec::<_, 4>::from_iter(meters);
+    let values = |slot: &Slot| slot.count.wrapping_mul(meters[slot.shape as usize]);
+    lines.slots().iter().map(values).fold(0, i64::wrapping_add)
+}
 
 /// The chunk that is being filled.
 struct OpenChunk {
@@ -50,7 +61,7 @@ impl OpenChunk {
     }
 
     fn last_key(&self) -> Option<SortKey> {
-        Some(self.chunk.key(self.kind, self.chunk.len().checked_sub(1)?))
+        self.chunk.slots().last().map(|slot| self.kind.key(slot))
     }
 
     fn is_full(&self) -> bool {
@@ -72,7 +83,7 @@ impl OpenChunk {
         let last = self.last_key().filter(|_| !is_last);
         let after = std::mem::replace(&mut self.after, last);
         let bounds = Bounds { after, last };
-        let split = self.chunk.split();
+        let split = SplitChunk::of(&self.chunk);
         if let Some(range) = range {
             range.add(&split);
         }
@@ -191,7 +202,7 @@ impl<'w> ChunkWriter<'w> {
     fn write_shared(&mut self) -> Result<(), StoreError> {
         let kind = self.rows.kind;
         let encoder = &mut self.encoder;
-        let stored = StoredChunk::shared(&self.sharers, kind, &self.shared.split(), encoder);
+        let stored = StoredChunk::shared(&self.sharers, kind, &SplitChunk::of(&self.shared), encoder);
         self.shared.clear();
         self.sharers.clear();
         stored.map_or(Ok(()), |stored| self.output.push_chunk(&stored))
@@ -202,13 +213,13 @@ impl<'w> ChunkWriter<'w> {
         let chunk = &self.rows.chunk;
         self.hashes.clear();
         if self.rows.kind == ChunkKind::Record {
-            (self.hashes).extend((0..chunk.len()).map(|at| chunk.key(ChunkKind::Record, at).hash));
+            (self.hashes).extend(chunk.slots().iter().map(|slot| slot.hash));
         } else {
-            (self.hashes).extend(chunk.first_versions().map(|key| key.hash));
+            (self.hashes).extend(first_versions(chunk).map(|slot| slot.hash));
             for at in [0, chunk.len() - 1] {
-                self.output.add_time(Quarter::of_ms(chunk.time_ms(at)));
+                self.output.add_time(Quarter::of_ms(chunk.slots()[at].time_ms));
             }
-            self.values = self.values.wrapping_add(chunk.values());
+            self.values = self.values.wrapping_add(values_in(chunk));
         }
         let ids = GroupName::of_reading_ids(tenant.tenant());
         self.output.push_to_filter(&ids, &self.hashes);

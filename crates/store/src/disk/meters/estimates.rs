@@ -65,11 +65,8 @@ pub(super) fn marked_times<'r>(
         work.count(lines.len())
     };
     for excerpt in memory {
-        if let Some(lines) = excerpt.few_lines(tenant) {
-            note(&wanted.project(&lines, ChunkKind::Line))?;
-        }
-        for chunk in excerpt.chunks(tenant).iter().flat_map(|own| &own.lines) {
-            note(&wanted.project(&chunk.lines, ChunkKind::Line))?;
+        for lines in excerpt.lines_within(tenant, period) {
+            note(&wanted.project(&lines.to_chunk(), ChunkKind::Line))?;
         }
     }
     for run in runs {

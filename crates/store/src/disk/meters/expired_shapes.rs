@@ -65,7 +65,7 @@ impl<'r> ExpiredLines<'r> {
                         }
                     }
                     subtract(own, &tenant, counts);
-                    if chunk.time_ms(chunk.len() - 1) < end_ms {
+                    if (chunk.slots().last()).is_some_and(|last| last.time_ms < end_ms) {
                         next = reader.next()?;
                     }
                 }

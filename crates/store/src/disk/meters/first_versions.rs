@@ -14,13 +14,13 @@ use std::sync::Arc;
 use crate::StoreError;
 use crate::disk::chunk::pointers::{self, ForPointers, prefix_of};
 use crate::disk::chunk::rows::{ForLookups, Searchable};
-use crate::disk::chunk::{ChunkKind, ChunkRow, SortKey};
+use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::run::Run;
 use crate::disk::run::block::number;
 use crate::disk::run::chunk_reader::ChunkReader;
 use crate::disk::run::chunk_rows::Bounds;
 use crate::disk::run::merge_iter::hash_of;
-use headcount_model::{ItemHash, TenantName};
+use headcount_model::{ItemHash, TenantName, ChunkRow};
 
 /// The decoded chunks that are kept, usually in at most 3 MiB. A retried post has its readings in a
 /// few neighbouring chunks, but looks them up in the order of their hashes.

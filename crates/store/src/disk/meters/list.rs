@@ -17,12 +17,10 @@ use super::estimates::marked_times;
 use super::merge::{ChunkMerge, MergedRows, cancel};
 use super::scanner::intersection;
 use super::work::{ReadStop, Work};
-use crate::disk::chunk::{ChunkKind, ChunkRow, SortKey, meters_of, names_of};
+use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
-use headcount_model::{
-    EntryKey, EntryPage, ListEntry, ListOf, Order, RESERVED_DIMENSION, texts_in,
-};
+use headcount_model::{EntryKey, EntryPage, ListEntry, ListOf, Order, RESERVED_DIMENSION, texts_in, ChunkRow, meters_of, names_of};
 
 /// The most lines that a page examines: about a tenth of a second.
 const EXAMINED_MAX: usize = 250_000;

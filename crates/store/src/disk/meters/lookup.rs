@@ -6,7 +6,6 @@
 //! filter covers the ids of all its records and first versions. So a retry or a correction reads
 //! about one chunk of pointers and one of lines.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::first_versions::{FirstVersionSearch, FirstVersions};
@@ -29,11 +28,10 @@ fn passes_filter(run: &Run, fingerprint: Fingerprint) -> bool {
     (run.filter.read().as_ref()).is_none_or(|filter| filter.may_contain(fingerprint))
 }
 
-/// Whether any of `runs` may have rows of the record of any id. Does not read the disk.
-pub(super) fn may_have(runs: &[Arc<Run>], tenant: &TenantName, ids: &BTreeSet<ItemHash>) -> bool {
-    let group = GroupName::of_reading_ids(tenant.tenant());
-    let mut fingerprints = ids.iter().map(|hash| fingerprint(&group, *hash));
-    fingerprints.any(|id| (runs.iter()).any(|run| run.has_chunks && passes_filter(run, id)))
+/// Whether any of `runs` may have rows of the record of an id. Does not read the disk.
+pub(super) fn may_have(runs: &[Arc<Run>], tenant: &TenantName, hash: ItemHash) -> bool {
+    let id = fingerprint(&GroupName::of_reading_ids(tenant.tenant()), hash);
+    (runs.iter()).any(|run| run.has_chunks && passes_filter(run, id))
 }
 
 /// See the module documentation. Lookups are cheapest in ascending order.

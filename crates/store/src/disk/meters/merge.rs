@@ -11,11 +11,13 @@ use std::sync::Arc;
 
 use crate::StoreError;
 use crate::disk::chunk::codec::Columns;
-use crate::disk::chunk::{Chunk, ChunkKind, ChunkRow, SortKey};
+use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
+use crate::disk::memtable::pages::Selection;
 use crate::disk::run::Run;
-use crate::disk::run::chunk_reader::{ChunkReader, FoundChunk};
-use headcount_model::{ItemHash, Order, TenantName};
+use crate::disk::run::chunk_reader::ChunkReader;
+use crate::util::search::partition_point;
+use headcount_model::{ItemHash, Order, TenantName, Chunk, ChunkRow};
 
 /// The read-ahead per run of a full merge, in blocks.
 pub(crate) const BLOCKS_AHEAD: u64 = 16;
@@ -23,7 +25,7 @@ pub(crate) const BLOCKS_AHEAD: u64 = 16;
 /// The rows with one sort key, borrowed from their chunks.
 #[derive(Clone, Copy)]
 pub(crate) struct MergedRows<'m> {
-    cursors: &'m [Cursor],
+    cursors: &'m [Cursor<'m>],
     places: &'m [Place],
 }
 
@@ -48,14 +50,38 @@ struct Place {
 
 impl Place {
     #[inline]
-    fn row(self, cursors: &[Cursor]) -> ChunkRow<'_> {
-        cursors[self.cursor].chunk.row(self.at)
+    fn row<'c>(self, cursors: &'c [Cursor<'_>]) -> ChunkRow<'c> {
+        cursors[self.cursor].source.row(self.at)
     }
 }
 
-/// The next row of a run, or of one chunk in memory.
-struct Cursor {
-    chunk: Arc<Chunk>,
+/// Sorted rows that a cursor walks.
+enum Source<'r> {
+    Chunk(Arc<Chunk>),
+    Memtable(Selection<'r>),
+}
+
+impl Source<'_> {
+    #[inline]
+    fn row(&self, at: usize) -> ChunkRow<'_> {
+        match self {
+            Self::Chunk(chunk) => chunk.row(at),
+            Self::Memtable(rows) => rows.row(at),
+        }
+    }
+
+    #[inline]
+    fn key(&self, kind: ChunkKind, at: usize) -> SortKey {
+        match self {
+            Self::Chunk(chunk) => kind.key(&chunk.slots()[at]),
+            Self::Memtable(rows) => rows.key(kind, at),
+        }
+    }
+}
+
+/// The next row of a run, or of some rows in memory.
+struct Cursor<'r> {
+    source: Source<'r>,
     /// The tenant's rows.
     rows: Range<usize>,
     /// Outside of `rows` once they are exhausted.
@@ -72,7 +98,7 @@ pub(crate) struct ChunkMerge<'r> {
     /// For each reader, its next tenant as of [`Self::tenant_after`]. Empty before that call.
     upcoming: Vec<Option<TenantName>>,
     memory: &'r [Excerpt],
-    cursors: Vec<Cursor>,
+    cursors: Vec<Cursor<'r>>,
     /// For each cursor that is not exhausted: the [rank] of its next row, and its index.
     heap: BinaryHeap<Reverse<(SortKey, usize)>>,
     /// The cursors that need their adjacent chunk. They keep the exhausted one until the next call,
@@ -159,20 +185,18 @@ impl<'r> ChunkMerge<'r> {
         self.exhausted.clear();
         self.cursors.clear();
         self.heap.clear();
-        let kind = self.kind;
-        for chunk in self
-            .memory
-            .iter()
-            .flat_map(|excerpt| excerpt.sorted(tenant, kind))
-        {
-            self.add_rows(chunk, key);
+        for excerpt in self.memory {
+            for rows in excerpt.sorted(tenant, self.kind) {
+                self.add_cursor(0..rows.len(), Source::Memtable(rows), None, key);
+            }
         }
         for reader in 0..self.readers.len() {
             let upcoming = self.upcoming.get(reader);
             if upcoming.is_none_or(|next| next.as_ref().is_some_and(|next| next <= tenant))
-                && let Some(found) = self.readers[reader].seek_rows(tenant, key)?
+                && let Some((chunk, rows)) = self.readers[reader].seek_rows(tenant, key)?
             {
-                self.add_cursor(found, Some(reader), key);
+                let rows = rows.unwrap_or(0..chunk.len());
+                self.add_cursor(rows, Source::Chunk(chunk), Some(reader), key);
             }
         }
         Ok(())
@@ -180,26 +204,24 @@ impl<'r> ChunkMerge<'r> {
 
     /// Adds the sorted rows of `chunk` to those of the last seek, which went to `key`.
     pub(super) fn add_rows(&mut self, chunk: Arc<Chunk>, key: SortKey) {
-        self.add_cursor((chunk, None), None, key);
+        self.add_cursor(0..chunk.len(), Source::Chunk(chunk), None, key);
     }
 
     fn add_cursor(
         &mut self,
-        (chunk, rows): FoundChunk<Chunk>,
+        rows: Range<usize>,
+        source: Source<'r>,
         reader: Option<usize>,
         key: SortKey,
     ) {
-        let rows = rows.unwrap_or(0..chunk.len());
-        let kind = self.kind;
+        let key_at = |at| source.key(self.kind, at);
         let at = match self.order {
-            Order::Asc => chunk.partition_point_in(rows.clone(), kind, |row| row < key),
-            Order::Desc => {
-                (chunk.partition_point_in(rows.clone(), kind, |row| row <= key)).wrapping_sub(1)
-            }
+            Order::Asc => partition_point(rows.clone(), |at| key_at(at) < key),
+            Order::Desc => partition_point(rows.clone(), |at| key_at(at) <= key).wrapping_sub(1),
         };
         let index = self.cursors.len();
         let cursor = Cursor {
-            chunk,
+            source,
             rows,
             at,
             reader,
@@ -222,8 +244,9 @@ impl<'r> ChunkMerge<'r> {
             Order::Desc => reader.previous()?.map(|chunk| (chunk.len() - 1, chunk)),
         };
         if let Some(adjacent) = adjacent {
-            (cursor.at, cursor.chunk) = adjacent;
-            cursor.rows = 0..cursor.chunk.len();
+            let (at, chunk) = adjacent;
+            (cursor.at, cursor.rows) = (at, 0..chunk.len());
+            cursor.source = Source::Chunk(chunk);
             let rank = cursor.rank(self.kind, self.order);
             let rank = rank.filter(|rank| Some(*rank) > self.last);
             self.heap
@@ -296,13 +319,13 @@ impl<'r> ChunkMerge<'r> {
     }
 }
 
-impl Cursor {
+impl Cursor<'_> {
     /// The rank of the next row; `None` if the chunk is exhausted.
     #[inline]
     fn rank(&self, kind: ChunkKind, order: Order) -> Option<SortKey> {
         self.rows
             .contains(&self.at)
-            .then(|| rank(self.chunk.key(kind, self.at), order))
+            .then(|| rank(self.source.key(kind, self.at), order))
     }
 }
 

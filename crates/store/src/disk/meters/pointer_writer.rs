@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use crate::StoreError;
 use crate::disk::chunk::pointers::{self, Pointer, prefix_of};
-use crate::disk::chunk::{Chunk, ChunkKind, SortKey};
+use crate::disk::chunk::{ChunkKind, SortKey, first_versions};
 use crate::disk::run::Run;
 use crate::disk::run::block::number;
 use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
 use crate::disk::run::merge_iter::hash_of;
 use crate::disk::run::writer::RunWriter;
 use crate::disk::sorter::{HashSorter, RECORD_BYTES};
-use headcount_model::TenantName;
+use headcount_model::{TenantName, Chunk};
 
 /// The count at which a chunk of pointers is full. Tests reach several chunks.
 const POINTERS_MAX: usize = if cfg!(test) { 16 } else { 256 };
@@ -41,8 +41,8 @@ pub(super) struct PointerWriter(pub(super) HashSorter);
 impl PointerWriter {
     pub(super) fn add(&mut self, lines: &Chunk) -> Result<(), StoreError> {
         // A prefix and a time have the size of a hash, which is what the sorter takes.
-        let packed = lines.first_versions().map(|SortKey { time_ms, hash }| {
-            hash_of(u128::from(prefix_of(hash)) << u64::BITS | u128::from(time_ms))
+        let packed = first_versions(lines).map(|slot| {
+            hash_of(u128::from(prefix_of(slot.hash)) << u64::BITS | u128::from(slot.time_ms))
         });
         self.0.push(packed, 0)
     }

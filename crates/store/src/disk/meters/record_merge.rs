@@ -16,11 +16,11 @@ use super::merge::{BLOCKS_AHEAD, ChunkMerge, MergedRows};
 use super::segments::Segments;
 use crate::StoreError;
 use crate::disk::chunk::pointers::{hashes_of, prefix_of, sort_key};
-use crate::disk::chunk::{Chunk, ChunkKind, ChunkRow, SortKey};
+use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::sorter::Scratch;
-use headcount_model::{Order, TenantName};
+use headcount_model::{Order, TenantName, Chunk, ChunkRow};
 
 /// The memory of a window's rows. Tests reach several windows.
 const WINDOW_BYTES_MAX: usize = if cfg!(test) { 32 << 10 } else { 12 << 20 };
@@ -174,7 +174,7 @@ impl<'r> RecordMerge<'r> {
                 source = begun.unwrap_or_else(|error| Source::without_file(&error));
             }
         }
-        rows.sort(ChunkKind::Record);
+        ChunkKind::Record.sort(&mut rows);
         self.window = Some(HashWindow {
             tenant: tenant.clone(),
             prefixes,

@@ -9,12 +9,12 @@ use super::merge::MergedRows;
 use super::record_merge::{HashWindow, RecordMerge};
 use crate::disk::chunk::entries::counting_meters;
 use crate::disk::chunk::record::ReadingRecord;
-use crate::disk::chunk::{ChunkRow, SortKey};
+use crate::disk::chunk::{SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::sorter::Scratch;
-use crate::{AllItems, StoreError};
-use headcount_model::{Horizon, ItemHash, TenantName};
+use crate::{AllReadings, StoreError};
+use headcount_model::{Horizon, ItemHash, TenantName, ChunkRow, ReadingBatch};
 
 /// The approximate size limit of one batch of records.
 const BYTES_AT_ONCE: usize = 1 << 20;
@@ -70,18 +70,16 @@ impl Records {
         Self { scratch, ..self }
     }
 
-    /// Converts the records to key groups, one per version. Expired versions become stubs, so a
-    /// purge does not change the result.
-    pub(crate) fn into_groups(self, horizon: Horizon) -> AllItems {
-        Box::new(self.flat_map(move |records| match records {
-            Ok(records) => {
-                let groups = records.into_iter().map(|mut found| {
-                    found.record.expire(horizon);
-                    found.record.groups(&found.tenant, found.hash)
-                });
-                Vec::from_iter(groups.flatten().map(Ok))
+    /// Converts the records to readings, one per version. Expired versions become stubs, so a purge
+    /// does not change the result.
+    pub(crate) fn into_readings(self, horizon: Horizon) -> AllReadings {
+        Box::new(self.map(move |records| {
+            let mut readings = ReadingBatch::new();
+            for mut found in records? {
+                found.record.expire(horizon);
+                (found.record).add_to(&mut readings, &found.tenant, found.hash);
             }
-            Err(error) => vec![Err(error)],
+            Ok(readings)
         }))
     }
 

@@ -14,11 +14,12 @@ use super::query::{ColumnQuery, SelectedRow};
 use super::work::{ReadStop, Work};
 use crate::disk::chunk::projection::{Projection, WantedColumns};
 use crate::disk::chunk::summary::{RANGE_LINES_MIN, SummaryRange};
-use crate::disk::chunk::{Chunk, ChunkKind, SortKey};
-use crate::disk::memtable::excerpt::{CHUNK_ROWS, Excerpt, LineChunk, TenantChunks};
+use crate::disk::chunk::{ChunkKind, SortKey};
+use crate::disk::memtable::excerpt::Excerpt;
+use crate::disk::memtable::tenant_rows::LIST_LINES;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
-use headcount_model::{Decimal, Order, TenantName};
+use headcount_model::{Decimal, Order, TenantName, Chunk};
 
 /// How to read a range (the lines of one summary).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -142,10 +143,7 @@ impl<'r> LineScanner<'r> {
     }
 
     fn read_sources(&mut self, mut pass: Pass<'_, 'r>) -> Result<(), ReadStop> {
-        let tenant = pass.tenant;
-        let times = &pass.times.clone();
-        pass.read_few(self.memory)?;
-        in_memory(self.memory, tenant).try_for_each(|own| pass.read_chunks(&own.lines, times))?;
+        (self.memory.iter()).try_for_each(|excerpt| pass.read_memory(excerpt))?;
         self.runs.iter_mut().try_for_each(|run| pass.read_run(run))
     }
 
@@ -166,21 +164,13 @@ impl<'r> LineScanner<'r> {
         {
             lines.iter().for_each(|line| left.push(&line));
             self.work.count(1)?;
-            if left.len() >= CHUNK_ROWS {
+            if left.len() >= LIST_LINES {
                 pass.read_chunk(&left, times)?;
                 left.clear();
             }
         }
         pass.read_chunk(&left, times)
     }
-}
-
-/// A tenant's chunks in each memtable that has any.
-fn in_memory<'m>(
-    memory: &'m [Excerpt],
-    tenant: &TenantName,
-) -> impl Iterator<Item = &'m TenantChunks> {
-    memory.iter().filter_map(|excerpt| excerpt.chunks(tenant))
 }
 
 pub(super) fn intersection<T: Ord + Copy>(one: &Range<T>, other: &Range<T>) -> Range<T> {
@@ -216,14 +206,6 @@ impl<'r> Pass<'_, 'r> {
         self.visit_rows(&lines, self.query.rows_within(&lines, times))
     }
 
-    /// Visits the lines in memory that are in no chunk.
-    fn read_few(&mut self, memory: &[Excerpt]) -> Result<(), ReadStop> {
-        let tenant = self.tenant;
-        let times = self.times.clone();
-        let mut chunks = memory.iter().filter_map(|from| from.few_lines(tenant));
-        chunks.try_for_each(|lines| self.read_chunk(&lines, &times))
-    }
-
     /// Visits the summaries that can stand for their lines. Returns the time ranges whose lines
     /// must be read instead.
     fn read_summaries(&mut self, summaries: &Projection) -> Result<Vec<Range<u64>>, ReadStop> {
@@ -257,45 +239,15 @@ impl<'r> Pass<'_, 'r> {
         Ok(unsummed)
     }
 
-    fn read_chunks(&mut self, chunks: &'r [LineChunk], times: &Range<u64>) -> Result<(), ReadStop> {
-        self.times = times.clone();
-        if times.is_empty() {
-            return Ok(());
-        }
-        chunks.iter().try_for_each(|chunk| self.read_memory(chunk))
-    }
-
-    fn read_memory(
-        &mut self,
-        LineChunk { lines, summary, .. }: &'r LineChunk,
-    ) -> Result<(), ReadStop> {
-        let period = &self.times.clone();
-        let Some(summary) = summary else {
-            // The edge of a rolling window is far from the newest lines.
-            if !lines.rows().any(|row| period.contains(&row.time_ms)) {
-                return Ok(());
+    fn read_memory(&mut self, excerpt: &'r Excerpt) -> Result<(), ReadStop> {
+        let times = self.times.clone();
+        for lines in excerpt.lines_within(self.tenant, &times) {
+            match &mut self.defer {
+                Some(defer) => defer(Piece::InMemory(lines, times.clone()))?,
+                None => self.read_chunk(&lines.to_chunk(), &times)?,
             }
-            return self.read_chunk(lines, period);
-        };
-        let [first, end] = [period.start, period.end]
-            .map(|time_ms| lines.partition_point(ChunkKind::Line, |key| key.time_ms < time_ms));
-        if first >= end {
-            return Ok(());
-        } else if end - first < lines.len() {
-            // Late readings make chunks overlap, so each window of a read may cut every chunk.
-            let part = self
-                .query
-                .wanted
-                .project_part(lines, first..end, ChunkKind::Line);
-            return self.visit_rows(&part, self.query.rows_within(&part, period));
         }
-        let unsummed =
-            self.read_summaries(&self.query.wanted.project(summary, ChunkKind::Summary))?;
-        let read = |times| match &mut self.defer {
-            Some(defer) => defer(Piece::InMemory(lines, times)),
-            None => self.read_chunk(lines, &times),
-        };
-        unsummed.into_iter().try_for_each(read)
+        Ok(())
     }
 
     fn read_run(&mut self, run: &mut RunReaders<'r>) -> Result<(), ReadStop> {

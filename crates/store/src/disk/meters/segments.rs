@@ -12,12 +12,13 @@ use std::sync::Arc;
 use super::first_versions::Take;
 use super::merge::{BLOCKS_AHEAD, ChunkMerge};
 use crate::StoreError;
+use crate::disk::chunk::dimensions::SplitChunk;
 use crate::disk::chunk::codec::{Columns, DecodedChunk, Decoder, Encoder};
 use crate::disk::chunk::pointers::prefix_of;
-use crate::disk::chunk::{Chunk, ChunkKind, SortKey};
+use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::run::Run;
 use crate::disk::sorter::{Scratch, ScratchFile};
-use headcount_model::{Order, TenantName};
+use headcount_model::{Order, TenantName, Chunk};
 
 /// About the memory of a stored chunk's rows. Each window reads at least one chunk of every
 /// segment.
@@ -78,7 +79,7 @@ impl Segments {
             (found.iter().filter(|row| row.is_first)).for_each(|row| rows.push(&row));
             passed += 1;
         }
-        rows.sort(ChunkKind::Record);
+        ChunkKind::Record.sort(&mut rows);
         self.write(&rows)
     }
 
@@ -90,7 +91,7 @@ impl Segments {
         for first in (0..rows.len()).step_by(chunk_rows) {
             let chunk = rows.part(first..rows.len().min(first + chunk_rows));
             let start = encoded.len();
-            encoder.encode(&chunk.split(), ChunkKind::Record, &mut encoded);
+            encoder.encode(&SplitChunk::of(&chunk), ChunkKind::Record, &mut encoded);
             let offset = |at: usize| self.file.len() + at as u64;
             segment.push(Placed {
                 prefixes: [0, chunk.len() - 1].map(|at| prefix_of(chunk.row(at).hash)),

@@ -14,11 +14,11 @@ use super::work::{ReadStop, Work};
 use crate::disk::chunk::projection::{Projection, WantedColumns};
 use crate::disk::chunk::summary::RANGE_LINES_MIN;
 use crate::disk::chunk::{ChunkKind, SortKey};
-use crate::disk::memtable::excerpt::{Excerpt, LineChunk};
+use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
 use headcount_model::{
-    Aggregate, GroupCells, GroupKey, Labels, TenantCells, TenantName, VersionParts,
+    Aggregate, GroupCells, GroupKey, ChunkRow, TenantCells, TenantName,
 };
 
 /// The blocks of one read from a file: about one shared chunk.
@@ -83,53 +83,45 @@ impl<'r> SmallTenants<'r> {
     /// Returns whether all lines in memory were added.
     fn add_memory(&mut self, tenant: &TenantName) -> Result<bool, ReadStop> {
         for excerpt in self.memory {
-            if !excerpt
-                .few_versions(tenant)
-                .all(|version| self.add_version(version))
-            {
+            let Some(lines) = excerpt.few_lines(tenant) else {
                 return Ok(false);
-            }
-            let chunks = excerpt
-                .chunks(tenant)
-                .into_iter()
-                .flat_map(|own| &own.lines);
-            for LineChunk { lines, .. } in chunks {
-                let project = || self.query.wanted.project(lines, ChunkKind::Line);
-                if lines.len() >= RANGE_LINES_MIN || !self.add(&project(), 0..lines.len())? {
-                    return Ok(false);
-                }
+            };
+            self.work.count(lines.len())?;
+            if !lines.rows().all(|line| self.add_row(&line)) {
+                return Ok(false);
             }
         }
         Ok(true)
     }
 
-    /// Adds a line from its text, which costs a fraction of making it a chunk and projecting that.
-    /// Returns `false` for a digest, which needs the id.
-    fn add_version(&mut self, version: VersionParts<'_>) -> bool {
+    /// Adds a line as it is, which costs a fraction of projecting it. Returns `false` for a digest,
+    /// and at a negative line, unless the measure can subtract it.
+    fn add_row(&mut self, line: &ChunkRow<'_>) -> bool {
         let asked = self.query.asked;
-        let labels = Labels::of(version.labels);
+        let labels = line.labels();
         let mut filters = asked.filter.iter();
-        if let Some((bucket, _)) = self.query.bucket(version.time_ms)
+        if let Some((bucket, _)) = self.query.bucket(line.time_ms)
             && filters.all(|(name, allowed)| allowed.contains(labels.dimension(name)))
-            && let Some(value) = version.value(&asked.meter)
-            && asked.subset.has(&asked.meter, version)
+            && let Some(value) = line.value(&asked.meter)
+            && asked.subset.has(&asked.meter, line)
         {
+            let count = line.count;
             let cell = Some(match asked.aggregate {
-                Aggregate::Sum | Aggregate::Max => (0, value),
-                Aggregate::Count => (0, 1.into()),
-                Aggregate::Latest => (version.time_ms, value),
-                Aggregate::Digest | Aggregate::Distinct => return false,
+                Aggregate::Sum => (0, if count < 0 { -value } else { value }),
+                Aggregate::Count => (0, count.into()),
+                Aggregate::Max if count > 0 => (0, value),
+                Aggregate::Latest if count > 0 => (line.time_ms, value),
+                Aggregate::Max | Aggregate::Latest | Aggregate::Digest | Aggregate::Distinct => {
+                    return false;
+                }
             });
+            let addend = Addend {
+                bucket,
+                count,
+                cell,
+            };
             let group = asked.by.iter().map(|name| labels.dimension(name));
-            let count = 1;
-            self.groups.add(
-                group,
-                &Addend {
-                    bucket,
-                    count,
-                    cell,
-                },
-            );
+            self.groups.add(group, &addend);
         }
         true
     }

@@ -4,17 +4,20 @@
 //! preserve the union of the records, so the change stays valid until it is committed. The memory
 //! for displaced (overwritten) records is bounded, apart from the largest: a 12-byte void
 //! (tombstone) can displace kilobytes.
+//!
+//! The first version of a new id needs no change: its row is its line, and stays in the write
+//! batch. A later reading of that id in the same commit finds it there, as if it were committed.
 
 use std::hash::BuildHasher;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
-use super::facts::{Fact, FactsOfId};
-use crate::StoreError;
-use crate::disk::chunk::record::{FirstVersion, ReadingRecord, RecordChange, StagedChange};
+use super::facts::FactsOfId;
+use crate::disk::chunk::record::{ReadingRecord, RecordChange};
 use crate::disk::memtable::meters::Meters;
 use crate::disk::run::block::number;
-use headcount_model::{GroupName, Horizon, ItemHash, Miss, TenantName, Version, Versions};
+use crate::{StoreError, WriteBatch};
+use headcount_model::{Horizon, ItemHash, Miss, ReadingBatch, TenantName, Version, Versions};
 
 /// The fixed memory cost of a displaced record and its negative lines, on top of twice its text.
 const DISPLACED_BYTES: usize = 256;
@@ -22,16 +25,14 @@ const DISPLACED_BYTES: usize = 256;
 /// The displaced bytes that take a few milliseconds to commit.
 const SHORT_DISPLACED_BYTES_MAX: usize = 256 << 10;
 
-/// The number of readings whose names are loaded into the processor's cache together.
-const TOUCHED_NAMES: usize = 64;
-
 /// See the module documentation.
 #[derive(Default)]
 pub(crate) struct StagedReadings {
-    changes: Vec<StagedChange>,
-    /// The indexes of the changes of earlier inserts, by the hashes of their ids. Most commits have
-    /// one insert, and need no index.
-    indexes: HashTable<usize>,
+    changes: Vec<RecordChange>,
+    /// The indexes of earlier inserts' changes, and of the write batch's first versions, by their
+    /// ids. A commit of only new ids needs neither.
+    change_indexes: HashTable<usize>,
+    first_indexes: HashTable<usize>,
     hasher: DefaultHashBuilder,
     displaced: Displaced,
     /// Whether the displaced records exceeded their memory limit. The changes are then dropped, and
@@ -53,8 +54,33 @@ impl Displaced {
     }
 }
 
-fn digest_of(hasher: &DefaultHashBuilder, (tenant, hash): (&TenantName, ItemHash)) -> u64 {
+type Id<'t> = (&'t str, ItemHash);
+
+fn digest_of(hasher: &DefaultHashBuilder, (tenant, hash): Id<'_>) -> u64 {
     hasher.hash_one((tenant, number(hash)))
+}
+
+/// Adds the ids from the end of `table` up to `count` to it.
+fn index<'t>(
+    table: &mut HashTable<usize>,
+    hasher: &DefaultHashBuilder,
+    count: usize,
+    id_of: impl Fn(usize) -> Id<'t>,
+) {
+    let digest = |index: &usize| digest_of(hasher, id_of(*index));
+    table.reserve(count - table.len(), digest);
+    for index in table.len()..count {
+        table.insert_unique(digest(&index), index, digest);
+    }
+}
+
+fn id_of_change(change: &RecordChange) -> Id<'_> {
+    (change.tenant.as_str(), change.hash)
+}
+
+fn id_of_first(firsts: &ReadingBatch, at: usize) -> Id<'_> {
+    let (tenant, row) = firsts.get(at);
+    (tenant.as_str(), row.hash)
 }
 
 /// The result of staging readings.
@@ -62,11 +88,10 @@ fn digest_of(hasher: &DefaultHashBuilder, (tenant, hash): (&TenantName, ItemHash
 pub(crate) struct StagingOutcome<'f> {
     /// The horizon that the readings are judged by.
     pub(crate) horizon: Horizon,
-    /// The readings that change a record, as the journal gets them.
-    pub(crate) changing: Vec<(GroupName, ItemHash)>,
     /// The tenant of each reading that contradicts a known version.
     pub(crate) conflicts: Vec<&'f TenantName>,
-    pub(crate) misses: Vec<(&'f Fact<'f>, Miss)>,
+    /// By the indexes of the readings, in no order.
+    pub(crate) misses: Vec<(usize, Miss)>,
     pub(crate) corrections: u64,
 }
 
@@ -76,17 +101,24 @@ pub(crate) fn is_correction(known: &Versions, version: &Version, miss: Option<Mi
 }
 
 impl<'f> StagingOutcome<'f> {
-    /// Adds facts to a record, and notes each fact's outcome.
-    fn add(&mut self, facts: FactsOfId<'f>, record: &mut ReadingRecord, is_journaled: bool) {
-        for fact in facts.all {
-            let version = fact.version();
+    /// Adds facts to a record, and notes each fact's outcome. Appends those that change the record
+    /// to `changing`, as the journal gets them.
+    fn add(
+        &mut self,
+        facts: FactsOfId<'f>,
+        record: &mut ReadingRecord,
+        changing: &mut ReadingBatch,
+        is_journaled: bool,
+    ) {
+        for (row, index) in facts.rows().zip(facts.indexes) {
+            let version = row.version();
             let miss = record.versions.miss_at(&version, self.horizon);
-            self.misses.extend(miss.map(|miss| (fact, miss)));
+            self.misses.extend(miss.map(|miss| (*index as usize, miss)));
             self.corrections += u64::from(is_correction(&record.versions, &version, miss));
             if record.versions.is_contradicted_at(&version, self.horizon) {
                 self.conflicts.push(facts.tenant);
             }
-            if !record.accept(&version, fact.id, self.horizon) {
+            if !record.accept(&version, row.id, self.horizon) {
                 continue;
             }
             let tenant = facts.tenant.tenant();
@@ -95,79 +127,68 @@ impl<'f> StagingOutcome<'f> {
             // A provisional version that loses also brings its trace.
             let needs_carrier =
                 is_journaled && !record.versions.has(&version) && !version.is_provisional();
-            let group = if self.horizon.expires(&version) {
-                GroupName::of_readings(tenant, &version.stub())
+            if self.horizon.expires(&version) {
+                changing.add(tenant, row.hash, "", &version.stub());
             } else if needs_carrier && let Some(carrier) = record.unexpired(self.horizon) {
-                GroupName::of_reading(tenant, carrier, Some(fact.id))
+                changing.add(tenant, row.hash, row.id, carrier);
             } else {
-                fact.group.clone()
-            };
-            self.changing.push((group, fact.hash));
+                changing.push(tenant, &row);
+            }
         }
     }
 }
 
 impl StagedReadings {
+    /// Prepares for facts, which may repeat the ids of earlier changes and of `firsts`.
+    pub(crate) fn begin_insert(&mut self, firsts: &ReadingBatch) {
+        let changes = &self.changes;
+        let hasher = &self.hasher;
+        let of_change = |at| id_of_change(&changes[at]);
+        index(&mut self.change_indexes, hasher, changes.len(), of_change);
+        let of_first = |at| id_of_first(firsts, at);
+        index(&mut self.first_indexes, hasher, firsts.len(), of_first);
+    }
+
     /// Stages all facts of an id in one [insert](Self::begin_insert). `look_up` returns the id's
     /// committed record, or their part of it.
-    #[inline]
     pub(crate) fn add<'f>(
         &mut self,
         facts: FactsOfId<'f>,
         look_up: impl FnOnce() -> Result<ReadingRecord, StoreError>,
+        batch: &mut WriteBatch,
         outcome: &mut StagingOutcome<'f>,
     ) -> Result<(), StoreError> {
-        let FactsOfId { tenant, hash, all } = facts;
-        let horizon = outcome.horizon;
-        let digest = || digest_of(&self.hasher, (tenant, hash));
-        let is_id = |index: &usize| self.changes[*index].id() == (tenant, hash);
-        if !self.indexes.is_empty()
-            && let Some(index) = self.indexes.find(digest(), is_id)
-        {
-            if self.changes[*index].is_partial() {
+        let id = (facts.tenant.as_str(), facts.hash);
+        let digest = digest_of(&self.hasher, id);
+        let is_journaled = !self.has_overflowed;
+        let changing = &mut batch.readings;
+        let is_changed = |at: &usize| id_of_change(&self.changes[*at]) == id;
+        if let Some(&at) = self.change_indexes.find(digest, is_changed) {
+            let change = &mut self.changes[at];
+            if change.before.is_partial {
                 let part = look_up()?;
                 self.displaced.add(2 * part.bytes());
-                self.changes[*index].extend(&part);
+                change.extend(&part);
             }
-            self.changes[*index].update(horizon, |record| {
-                outcome.add(facts, record, !self.has_overflowed)
-            });
+            let after = change.edit(outcome.horizon);
+            outcome.add(facts, after, changing, is_journaled);
             return Ok(());
         }
-        let before = look_up()?;
-        let tenant = tenant.clone();
-        let change = if let [only] = all
-            && before.versions.is_empty()
-            && !only.has_expired(horizon)
-        {
-            outcome.changing.push((only.group.clone(), hash));
-            StagedChange::First(
-                tenant,
-                FirstVersion {
-                    hash,
-                    group: only.group.clone(),
-                    has_id: !only.id.is_empty(),
-                    has_line: only.is_listed(),
-                },
-            )
-        } else {
-            let mut after = before.clone();
-            let changing = outcome.changing.len();
-            outcome.add(facts, &mut after, !self.has_overflowed);
-            if outcome.changing.len() == changing {
-                return Ok(());
-            } else if !before.versions.is_empty() {
+        let is_first = |at: &usize| id_of_first(&batch.firsts, *at) == id;
+        let mut before = ReadingRecord::default();
+        match self.first_indexes.find(digest, is_first) {
+            Some(at) => before.add_row(&batch.firsts.chunk().row(*at)),
+            None => before = look_up()?,
+        }
+        let mut after = before.clone();
+        let changed = changing.len();
+        outcome.add(facts, &mut after, changing, is_journaled);
+        if changing.len() > changed && !self.has_overflowed {
+            if !before.versions.is_empty() {
                 self.displaced.add(DISPLACED_BYTES + 2 * before.bytes());
             }
-            StagedChange::Other(Box::new(RecordChange::new(
-                (tenant, hash),
-                before,
-                after,
-                horizon,
-            )))
-        };
-        if !self.has_overflowed {
-            self.changes.push(change);
+            let id = (facts.tenant.clone(), facts.hash);
+            (self.changes).push(RecordChange::new(id, before, after, outcome.horizon));
         }
         Ok(())
     }
@@ -176,22 +197,11 @@ impl StagedReadings {
     pub(crate) fn limit(&mut self, displaced_bytes_max: usize) {
         // An ingest holds each record whole too, so it would save nothing on the largest.
         if self.displaced.bytes - self.displaced.largest_bytes > displaced_bytes_max {
-            *self = Self {
-                has_overflowed: true,
-                ..Self::default()
-            };
+            self.changes = Vec::new();
+            self.change_indexes = HashTable::new();
+            self.displaced = Displaced::default();
+            self.has_overflowed = true;
         }
-    }
-
-    /// Prepares for the facts of up to `ids` ids, which may repeat those of earlier inserts.
-    pub(crate) fn begin_insert(&mut self, ids: usize) {
-        let digest = |index: &usize| digest_of(&self.hasher, self.changes[*index].id());
-        let unindexed = self.indexes.len()..self.changes.len();
-        self.indexes.reserve(unindexed.len(), digest);
-        for index in unindexed {
-            self.indexes.insert_unique(digest(&index), index, digest);
-        }
-        self.changes.reserve(ids);
     }
 
     /// Whether the commit takes long, even if it has only one reading.
@@ -199,25 +209,23 @@ impl StagedReadings {
         self.has_overflowed || self.displaced.bytes > SHORT_DISPLACED_BYTES_MAX
     }
 
-    /// See [`StagedChange::prepare`].
-    pub(crate) fn prepare(&self) {
-        self.changes.iter().for_each(StagedChange::prepare);
+    /// The lines of the changes. Call this before the commit takes its locks.
+    pub(crate) fn lines(&self) -> ReadingBatch {
+        let mut lines = ReadingBatch::new();
+        for change in &self.changes {
+            change.each_line(|line| lines.push(change.tenant.tenant(), line));
+        }
+        lines
     }
 
-    pub(crate) fn changes(&self) -> &[StagedChange] {
+    #[cfg(test)]
+    pub(crate) fn changes(&self) -> &[RecordChange] {
         &self.changes
     }
 
-    pub(crate) fn apply_to(&self, meters: &mut Meters) {
-        // The changes ascend by hash, so their names are scattered over the memory of their post.
-        for changes in self.changes.chunks(TOUCHED_NAMES) {
-            GroupName::touch(changes.iter().filter_map(|change| match change {
-                StagedChange::First(_, first) => Some(&first.group),
-                StagedChange::Other(_) => None,
-            }));
-            for of_tenant in changes.chunk_by(|one, next| one.id().0 == next.id().0) {
-                meters.apply_all(of_tenant);
-            }
-        }
+    /// Adds the versions of the changes to the records, after their [lines](Self::lines).
+    pub(crate) fn keep_in(&self, meters: &mut Meters) {
+        let changes = self.changes.iter().filter(|change| !change.is_first());
+        changes.for_each(|change| meters.keep(change));
     }
 }

@@ -13,15 +13,14 @@ use super::record_merge::RecordMerge;
 use super::records::{union, wide_union};
 use crate::StoreError;
 use crate::disk::chunk::rows::NARROW_ROWS_MAX;
-use crate::disk::chunk::{ChunkKind, ChunkRow, SortKey};
+use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::{Section, shape_count, tenant_of};
 use crate::disk::run::writer::RunWriter;
 use crate::disk::sorter::{HashSorter, Scratch};
-use crate::util::bytes::put_signed;
-use headcount_model::{ErasedTenants, Horizon, Order};
+use headcount_model::{ErasedTenants, Horizon, Order, ChunkRow, put_signed};
 
 /// The number of rows between two calls of `goes_on`.
 pub(crate) const ROWS_BETWEEN_CHECKS: usize = 1 << 14;

@@ -325,7 +325,7 @@ fn describe_lost(run: &Run, number: u64) -> String {
         }
         // Tenant order restarts with each kind of key, so no tenant range can be given.
         [Some(GroupKind::Sightings), _] => return had("item or event", "items or events"),
-        [Some(GroupKind::ReadingIds | GroupKind::Readings), _] => {
+        [Some(GroupKind::ReadingIds), _] => {
             return had("item or id of a reading", "items or ids of readings");
         }
         [Some(GroupKind::Voids), _] => return had("void", "keys, voids among them"),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::StoreError;
 use crate::disk::chunk::codec::{Columns, Decoder};
 use crate::disk::chunk::sharers::Sharers;
-use crate::disk::chunk::{Chunk, ChunkKind, SortKey};
+use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::files::manifest::RunEntry;
 use crate::disk::meters::merge::{BLOCKS_AHEAD, ChunkMerge};
 use crate::disk::meters::spill::{Spill, SpillConfig};
@@ -20,7 +20,7 @@ use crate::disk::run::section::{Section, tenant_of};
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run, block_at};
 use crate::fs::vfs::Files;
-use headcount_model::{ITEM_HASH_BYTES, Order, TenantName};
+use headcount_model::{ITEM_HASH_BYTES, Order, TenantName, Chunk};
 
 /// Whether all versions in a run can be read.
 pub(super) fn has_all(files: &Arc<dyn Files>, entry: &RunEntry) -> bool {

@@ -3,7 +3,7 @@
 //! Invariant: in an intact store, the id of every reading has a record, even after a void.
 
 use crate::{Snapshot, StoreError, StoreReader};
-use headcount_model::{GroupKind, TenantName};
+use headcount_model::{GroupKind, TenantName, ReadingBatch};
 
 /// The tenants whose reading ids lack records, ascending, each with the number of such ids.
 ///
@@ -11,31 +11,35 @@ use headcount_model::{GroupKind, TenantName};
 /// When the disk cannot be read.
 pub fn lost_readings(reader: &impl StoreReader) -> Result<Vec<(TenantName, u64)>, StoreError> {
     let Snapshot {
-        counts,
-        mut readings,
-        ..
+        counts, readings, ..
     } = reader.snapshot()?;
+    let mut records = readings.flat_map(|read| match read {
+        Ok(readings) => Vec::from_iter(ids_by_tenant(&readings).map(Ok)),
+        Err(error) => vec![Err(error)],
+    });
     let mut lost = Vec::new();
-    let mut next = readings.next().transpose()?;
+    let mut next = records.next().transpose()?;
     for counted in counts()? {
-        let (group, ids) = counted?;
+        let (group, mut ids) = counted?;
         if group.kind() != GroupKind::ReadingIds {
             continue;
         }
-        let tenant = group.tenant();
-        let mut records = 0;
-        let mut last_id = None;
-        // The versions of one id are adjacent.
-        while let Some(version) =
-            next.take_if(|version| version.tenant.tenant().as_str() == tenant.as_str())
-        {
-            let id = version.hashes.first().copied();
-            records += u64::from(id != last_id);
-            (last_id, next) = (id, readings.next().transpose()?);
+        let tenant = TenantName::from(group.tenant());
+        while let Some((_, found)) = next.take_if(|(owner, _)| *owner == tenant) {
+            ids = ids.saturating_sub(found);
+            next = records.next().transpose()?;
         }
-        if records < ids {
-            lost.push((tenant.into(), ids - records));
+        if ids > 0 {
+            lost.push((tenant, ids));
         }
     }
     Ok(lost)
+}
+
+/// The tenants of a snapshot's readings, each with the number of its ids there.
+fn ids_by_tenant(readings: &ReadingBatch) -> impl Iterator<Item = (TenantName, u64)> {
+    readings.series().map(|(tenant, rows)| {
+        let ids = readings.chunk().slots()[rows].chunk_by(|one, next| one.hash == next.hash);
+        (tenant.into(), ids.count() as u64)
+    })
 }

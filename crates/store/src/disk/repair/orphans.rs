@@ -12,17 +12,28 @@ use crate::disk::run::lookup::Lookups;
 use crate::disk::run::merge_iter::KEYS_AT_ONCE;
 use crate::disk::{DiskOptions, DiskReader};
 use crate::{Snapshot, StoreError, StoreReader};
-use headcount_model::{GroupName, ItemHash};
+use headcount_model::{GroupName, ItemHash, ReadingBatch, TenantItems};
+
+/// The group of the ids that the keys of `group` refer to, if they refer to any.
+pub(super) fn needed_by(group: &GroupName) -> Option<GroupName> {
+    group.kind().needs_id().then(|| group.ids())
+}
+
+/// The ids that `readings` refer to, with one entry per reading.
+pub(super) fn ids_of(readings: &ReadingBatch) -> impl Iterator<Item = TenantItems> {
+    readings.series().map(|(tenant, rows)| TenantItems {
+        tenant: GroupName::of_reading_ids(tenant),
+        hashes: (readings.chunk().slots()[rows].iter().map(|slot| slot.hash)).collect(),
+    })
+}
 
 /// A batch of ids that other keys refer to, with one entry per referring key.
 #[derive(Default)]
 pub(super) struct NeededIds(KeyBuffer);
 
 impl NeededIds {
-    pub(super) fn push(&mut self, group: &GroupName, hashes: &[ItemHash]) {
-        if group.kind().needs_id() {
-            self.0.push(&group.ids(), hashes);
-        }
+    pub(super) fn push(&mut self, ids: &GroupName, hashes: &[ItemHash]) {
+        self.0.push(ids, hashes);
     }
 
     pub(super) fn is_full(&self, options: &DiskOptions) -> bool {
@@ -78,12 +89,19 @@ pub fn count_orphans(reader: &DiskReader) -> Result<u64, StoreError> {
     };
     let mut needed = NeededIds::default();
     let mut orphans = 0;
-    for group in groups.chain(readings) {
-        let group = group?;
-        needed.push(&group.tenant, &group.hashes);
+    let mut need = |ids: &GroupName, hashes: &[ItemHash]| {
+        needed.push(ids, hashes);
         if needed.is_full(&reader.shared.options) {
             orphans += count(&mut needed)?;
         }
+        Ok::<_, StoreError>(())
+    };
+    for group in groups {
+        let group = group?;
+        needed_by(&group.tenant).map_or(Ok(()), |ids| need(&ids, &group.hashes))?;
+    }
+    for some in readings {
+        ids_of(&some?).try_for_each(|ids| need(&ids.tenant, &ids.hashes))?;
     }
     Ok(orphans + count(&mut needed)?)
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::orphans::NeededIds;
+use super::orphans::{NeededIds, ids_of, needed_by};
 use crate::disk::DiskOptions;
 use crate::disk::engine::ingest_keys::copy;
 use crate::disk::memtable::sorting::sort_keys;
@@ -17,7 +17,7 @@ use crate::disk::run::merge_iter::{KeySource, MergeIter};
 use crate::disk::run::writer::RunWriter;
 use crate::fs::vfs::Files;
 use crate::{CommittedState, StoreError};
-use headcount_model::{ErasedTenants, GroupName, ItemHash};
+use headcount_model::{ErasedTenants, GroupName, ItemHash, TenantItems};
 
 /// A store that has no manifest yet.
 pub(super) struct Unfinished<'a> {
@@ -25,6 +25,8 @@ pub(super) struct Unfinished<'a> {
     pub(super) filters: &'a Filters,
     /// The keys of its journal, ascending.
     pub(super) journaled: &'a BTreeMap<GroupName, Vec<ItemHash>>,
+    /// The ids of the readings in the journal.
+    pub(super) journaled_readings: &'a [TenantItems],
     pub(super) runs: &'a mut Vec<Arc<Run>>,
     /// The totals of the runs.
     pub(super) committed: &'a mut CommittedState,
@@ -40,13 +42,14 @@ impl Unfinished<'_> {
         erased.extend(self.journaled.keys().filter_map(GroupName::erased));
         let mut in_runs = MergeIter::new(self.runs.iter().cloned().map(KeySource::run).collect())?;
         let readings =
-            Records::new(self.runs.clone(), Vec::new()).into_groups(self.committed.horizon());
+            Records::new(self.runs.clone(), Vec::new()).into_readings(self.committed.horizon());
         let journaled = self.journaled;
         let mut needed = NeededIds::default();
-        let mut need = |group: &GroupName, hashes: &[ItemHash]| {
+        let of_journal = self.journaled_readings;
+        let mut need = |ids: Option<GroupName>, hashes: &[ItemHash]| {
             // A compaction may have dropped the ids of hidden keys.
-            if !erased.hides(group) {
-                needed.push(group, hashes);
+            if let Some(ids) = ids.filter(|ids| !erased.hides(ids)) {
+                needed.push(&ids, hashes);
             }
             if needed.is_full(options) {
                 self.write_missing(&mut needed, copied)
@@ -57,13 +60,16 @@ impl Unfinished<'_> {
         let mut hashes = Vec::new();
         // Ids sort after all other kinds.
         while let Some(group) = in_runs.next(&mut hashes)?.filter(|group| !group.is_ids()) {
-            need(group, &hashes)?;
+            need(needed_by(group), &hashes)?;
         }
         for (group, hashes) in journaled.iter().filter(|(group, _)| !group.is_ids()) {
-            need(group, hashes)?;
+            need(needed_by(group), hashes)?;
         }
-        for group in readings {
-            group.and_then(|group| need(&group.tenant, &group.hashes))?;
+        for ids in of_journal {
+            need(Some(ids.tenant.clone()), &ids.hashes)?;
+        }
+        for some in readings {
+            ids_of(&some?).try_for_each(|ids| need(Some(ids.tenant), &ids.hashes))?;
         }
         self.write_missing(&mut needed, copied)?;
         Ok(self.committed.totals.ids - ids)

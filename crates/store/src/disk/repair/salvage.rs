@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use super::intact_records;
 use super::loss::Intact;
+use super::orphans::ids_of;
 use super::restored_ids::Unfinished;
 use crate::data_dir::{DataDir, ExpectedOwner, ReadOnlyDir};
 use crate::disk::DiskOptions;
@@ -36,7 +37,7 @@ use crate::fs::vfs::Files;
 use crate::state::checkpoint::{self, Image};
 use crate::state::cold_epochs;
 use crate::{CommittedState, StoreError};
-use headcount_model::{GroupName, ItemHash, KEYS_FILE};
+use headcount_model::{GroupName, ItemHash, KEYS_FILE, TenantItems};
 use headcount_replication::{EpochPosition, Position, Sequences};
 
 /// Bytes that are copied at once.
@@ -145,6 +146,7 @@ fn salvage_runs(
         files: to,
         filters: &filters,
         journaled: &copies.journaled,
+        journaled_readings: &journaled.readings,
         runs: &mut copies.runs,
         committed: &mut committed,
         next_number: &mut manifest.next_number,
@@ -217,6 +219,8 @@ fn finish(
 /// What the intact commits of the journal have.
 #[derive(Default)]
 struct Journaled {
+    /// The ids that its readings refer to.
+    readings: Vec<TenantItems>,
     /// Their batches, and all earlier ones of their epochs.
     position: Position,
     keys: BTreeMap<GroupName, Vec<ItemHash>>,
@@ -385,9 +389,7 @@ fn read_commits(reader: &mut SegmentReader, journaled: &mut Journaled) -> Result
                     .push(key.hash());
             }
         }
-        for (group, hash) in commit.readings {
-            journaled.keys.entry(group).or_default().push(hash);
-        }
+        journaled.readings.extend(ids_of(&commit.readings));
         for (id, last_checksum) in commit.records {
             let sequences = Sequences::up_to(id.sequence);
             journaled.position.set(

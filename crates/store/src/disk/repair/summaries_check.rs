@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use crate::StoreError;
 use crate::disk::chunk::codec::Columns;
 use crate::disk::chunk::summary::{Field, Grouping, SummaryRange};
-use crate::disk::chunk::{Chunk, ChunkKind, ChunkRow, SortKey, amounts, meters_of, names_of};
+use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::meters::merge::BLOCKS_AHEAD;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
-use headcount_model::{Decimal, Digest, EntryHasher, TenantName, has_mark, texts_in};
+use headcount_model::{Decimal, Digest, EntryHasher, TenantName, has_mark, texts_in, Chunk, ChunkRow, amounts, meters_of, names_of};
 
 /// A count, a sum and a maximum.
 type Totals = (i64, Decimal, Option<Decimal>);
@@ -46,7 +46,7 @@ struct Comparison {
 impl Comparison {
     /// Reads the summary that covers `time_ms`; `None` if there is none, or its rows disagree.
     fn at(summaries: &Chunk, time_ms: u64) -> Option<Self> {
-        let first = summaries.partition_point(ChunkKind::Summary, |key| key.time_ms < time_ms);
+        let first = (summaries.slots()).partition_point(|slot| slot.time_ms < time_ms);
         let mut rows = (first..summaries.len())
             .map(|at| summaries.row(at))
             .peekable();

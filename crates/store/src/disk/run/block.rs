@@ -13,8 +13,8 @@
 
 use std::cmp::Ordering;
 
-use crate::util::bytes::{ByteCursor, put_varint};
-use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash};
+use crate::util::bytes::{ByteCursor};
+use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash, put_varint};
 
 /// Size of a block in bytes: one page of the page cache.
 pub(crate) const BLOCK_BYTES: usize = 4096;

@@ -20,8 +20,8 @@ use crate::disk::chunk::codec::{Decoder, Encoder};
 use crate::disk::chunk::dimensions::SplitChunk;
 use crate::disk::chunk::sharers::{self, Sharers};
 use crate::disk::chunk::{ChunkKind, SortKey};
-use crate::util::bytes::{ByteCursor, put_varint};
-use headcount_model::{ITEM_HASH_BYTES, ItemHash, TenantName};
+use crate::util::bytes::{ByteCursor};
+use headcount_model::{ITEM_HASH_BYTES, ItemHash, TenantName, put_varint};
 
 /// A sentinel greater than the first byte of any encoded time or piece number.
 pub(crate) const BEYOND: u8 = 0xff;

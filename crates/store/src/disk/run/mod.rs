@@ -410,7 +410,7 @@ fn sightings_min(index: &RunIndex) -> u64 {
         GroupKind::Horizon | GroupKind::Mark | GroupKind::Voids => {
             index.before(last_before(GroupKind::Sightings) + 1)
         }
-        GroupKind::Sightings | GroupKind::ReadingIds | GroupKind::Readings | GroupKind::Ids => 0,
+        GroupKind::Sightings | GroupKind::ReadingIds | GroupKind::Ids => 0,
     };
     index
         .before(last_before(GroupKind::ReadingIds))

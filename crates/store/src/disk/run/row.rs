@@ -13,8 +13,8 @@
 
 use super::section::{self, SEPARATOR, Section, split};
 use crate::state::earliest::Earliest;
-use crate::util::bytes::{ByteCursor, put_signed};
-use headcount_model::{ItemHash, Quarter};
+use crate::util::bytes::{ByteCursor};
+use headcount_model::{ItemHash, Quarter, put_signed};
 
 const ID: u8 = b'e';
 const TOTAL: u8 = b't';

@@ -17,8 +17,7 @@ use super::policy::Budget;
 use super::running_total::ScannedMove;
 use super::tenant::Tenant;
 use super::{Request, Seeding, SeedingPermit, TableSnapshot};
-use crate::disk::chunk::record::StagedChange;
-use headcount_model::{ErasedTenants, Horizon, MeterPageQuery, TenantName};
+use headcount_model::{ErasedTenants, Horizon, MeterPageQuery, TenantName, ReadingBatch};
 use headcount_telemetry::{self as telemetry, GaugeShare};
 
 struct State {
@@ -128,12 +127,12 @@ impl TotalsCache {
     }
 
     /// Adds the lines of a commit, and drops the tenants that the commit erases.
-    pub(crate) fn commit(&self, changes: &[StagedChange], erased: &ErasedTenants) {
+    pub(crate) fn commit(&self, lines: &[&ReadingBatch], erased: &ErasedTenants) {
         self.locked(|all| {
-            all.commit(changes);
+            all.commit(lines);
             erased.iter().for_each(|tenant| all.remove(tenant));
         });
-        self.pagings.commit(changes);
+        lines.iter().for_each(|lines| self.pagings.commit(lines));
         self.pagings.remove(|tenant| erased.hides(tenant));
     }
 

@@ -1,7 +1,7 @@
 //! The entries of all tenants: the state of the cache, without locks, clocks or metrics.
 //!
 //! Invariant: no call evicts more than [`EVICTIONS_MAX`] entries of other tenants, except that a
-//! commit may do so for each [`CHANGES_PER_STEP`] of its changes. Only a commit that would
+//! commit may do so for each [`LINES_PER_STEP`] of its changes. Only a commit that would
 //! otherwise exceed the budget frees evicted tables itself.
 
 use std::collections::BTreeMap;
@@ -11,13 +11,12 @@ use super::Request;
 use super::accounts::{Accounts, Evicted};
 use super::policy::{Budget, CommitCredit};
 use super::tenant::{CachedTotal, Tenant};
-use crate::disk::chunk::record::StagedChange;
-use headcount_model::{MeterPageQuery, TenantName};
+use headcount_model::{MeterPageQuery, TenantName, ReadingBatch};
 
 /// The most entries that are evicted at once: about a millisecond's work, and at least 256 KiB.
 pub(super) const EVICTIONS_MAX: usize = if cfg!(test) { 16 } else { 512 };
 /// A commit checks the budget after this many changes of a tenant.
-const CHANGES_PER_STEP: usize = 64;
+const LINES_PER_STEP: usize = 64;
 
 pub(super) struct Entries {
     /// No tenant's list is empty.
@@ -92,17 +91,18 @@ impl Entries {
     }
 
     /// Adds the lines of a commit.
-    pub(super) fn commit(&mut self, changes: &[StagedChange]) {
+    pub(super) fn commit(&mut self, lines: &[&ReadingBatch]) {
         if self.tenants.is_empty() {
             return;
         }
         let mut buffer = String::new();
-        let of_tenants = changes.chunk_by(|one, next| one.id().0 == next.id().0);
+        let of_tenants = (lines.iter()).flat_map(|it| it.series().map(|own| (it.chunk(), own)));
         let full_credit = CommitCredit::new(of_tenants.clone().count());
-        for changes in of_tenants {
-            let (name, _) = changes[0].id();
+        for (chunk, (tenant, rows)) in of_tenants {
+            let name = &TenantName::from(tenant);
             let mut credit = full_credit;
-            for step in changes.chunks(CHANGES_PER_STEP) {
+            for start in rows.clone().step_by(LINES_PER_STEP) {
+                let step = (start..rows.end.min(start + LINES_PER_STEP)).map(|at| chunk.row(at));
                 let has_grown = self.tenants.contains_key(name)
                     && self.edit(name, |tenant| tenant.add(step, &mut credit, &mut buffer));
                 if has_grown && self.bytes_with_evicted() > self.accounts.budget.bytes_max() {

@@ -15,8 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::slice::Slice;
-use crate::disk::chunk::record::StagedChange;
-use headcount_model::{Aggregate, BucketAggregate, MeterPageQuery, PageEnd, TenantName};
+use headcount_model::{Aggregate, BucketAggregate, MeterPageQuery, PageEnd, TenantName, ReadingBatch, ChunkRow};
 
 /// The most pagings of a store.
 const PAGINGS_MAX: usize = 16;
@@ -116,14 +115,12 @@ impl Paging {
         self.kept.lock().ahead.as_deref().map_or(0, of)
     }
 
-    fn note_changes(&self, changes: &[StagedChange]) {
+    fn note_changes<'l>(&self, lines: impl Iterator<Item = ChunkRow<'l>>) {
         let mut unchanged = self.period.start..self.unchanged_until_ms();
-        for change in changes {
-            change.each_line(|line, _| {
-                if unchanged.contains(&line.time_ms) && line.value(&self.subject.meter).is_some() {
-                    unchanged.end = line.time_ms;
-                }
-            });
+        for line in lines {
+            if unchanged.contains(&line.time_ms) && line.value(&self.subject.meter).is_some() {
+                unchanged.end = line.time_ms;
+            }
         }
         (self.unchanged_until_ms).fetch_min(unchanged.end, Ordering::Relaxed);
     }
@@ -192,15 +189,16 @@ impl Pagings {
     }
 
     /// Notes the lines of a commit.
-    pub(super) fn commit(&self, changes: &[StagedChange]) {
+    pub(super) fn commit(&self, lines: &ReadingBatch) {
         let all = self.0.lock();
         if all.is_empty() {
             return;
         }
-        all.iter().for_each(|it| it.add_idle(changes.len() as u64));
-        for changes in changes.chunk_by(|one, next| one.id().0 == next.id().0) {
-            let own = all.iter().filter(|it| it.tenant == *changes[0].id().0);
-            own.for_each(|paging| paging.note_changes(changes));
+        all.iter().for_each(|it| it.add_idle(lines.len() as u64));
+        for (tenant, rows) in lines.series() {
+            for paging in all.iter().filter(|it| it.tenant.as_str() == tenant.as_str()) {
+                paging.note_changes(rows.clone().map(|at| lines.chunk().row(at)));
+            }
         }
     }
 

@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use super::policy::{Unread, gap_ms};
 use super::table::{CountAndSum, Table, key_of};
 use super::{Request, Subject};
-use headcount_model::{Horizon, Labels, VersionParts};
+use headcount_model::{ChunkRow, Horizon};
 
 /// Beyond this many recent rows, a table that reads still use is copied.
 const RECENT_ROWS_MAX: u32 = if cfg!(test) { 2 } else { 4_096 };
@@ -242,7 +242,7 @@ impl RunningTotal {
 
     /// Adds a committed line. Returns the *upkeep*: how many meters and dimensions of the line were
     /// looked up.
-    pub(super) fn add(&mut self, line: VersionParts<'_>, sign: i64, buffer: &mut String) -> u64 {
+    pub(super) fn add(&mut self, line: &ChunkRow<'_>, buffer: &mut String) -> u64 {
         let of = &self.subject;
         let (is_covered, is_moved) = self.takes(line.time_ms);
         if !is_covered && !is_moved {
@@ -252,11 +252,12 @@ impl RunningTotal {
             self.unread.skipped_lines += u64::from(is_covered);
             return 1;
         };
-        let text = |name: &String| Labels::of(line.labels).dimension(name);
+        let labels = line.labels();
+        let text = |name: &String| labels.dimension(name);
         let passes = (of.filter.iter()).all(|(name, allowed)| allowed.contains(text(name)));
         if passes && of.subset.has(&of.meter, line) {
             let key = key_of(buffer, of.names.iter().map(text));
-            let added = CountAndSum::new(1, value).signed(sign);
+            let added = CountAndSum::new(1, value).signed(line.count);
             if let Some(to) = self.moving.as_mut().filter(|_| is_moved) {
                 (to.later).add(key, added.signed(if is_covered { -1 } else { 1 }));
             }

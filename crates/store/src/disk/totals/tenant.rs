@@ -15,8 +15,7 @@ use super::policy::{
 use super::running_total::{Rewrite, RunningTotal, ScannedMove};
 use super::table::Table;
 use super::{Request, TableSnapshot};
-use crate::disk::chunk::record::StagedChange;
-use headcount_model::TenantName;
+use headcount_model::{TenantName, ChunkRow};
 
 /// A running total, which may lack its table, and what the cache knows about it.
 pub(super) struct CachedTotal {
@@ -151,24 +150,23 @@ impl Tenant<'_> {
         self.enforce_limits();
     }
 
-    /// Adds the lines of some changes, and returns whether a table has grown.
-    pub(super) fn add(
+    /// Adds some lines, and returns whether a table has grown.
+    pub(super) fn add<'l>(
         &mut self,
-        changes: &[StagedChange],
+        lines: impl Iterator<Item = ChunkRow<'l>>,
         credit: &mut CommitCredit,
         buffer: &mut String,
     ) -> bool {
         let mut visited = 0;
         let mut last_ms = 0;
         let mut has_dropped = false;
-        for change in changes {
-            change.each_line(|line, sign| {
+        for line in lines {
                 let mut upkeep = 0;
                 for (at, entry) in self.entries.iter_mut().enumerate() {
                     if entry.total.end_ms() <= line.time_ms {
                         break;
                     }
-                    upkeep += entry.total.add(line, sign, buffer);
+                    upkeep += entry.total.add(&line, buffer);
                     visited = visited.max(at + 1);
                 }
                 last_ms = line.time_ms;
@@ -176,7 +174,6 @@ impl Tenant<'_> {
                     self.drop_least_recent_table_at(line.time_ms);
                     (visited, has_dropped) = (self.entries.len(), true);
                 }
-            });
         }
         let bytes_before = self.accounts.bytes();
         for at in 0..visited {

@@ -85,10 +85,10 @@ impl DiskReader {
 
     /// The readings of a [snapshot](StoreReader::snapshot), if the horizon were at least `horizon`.
     /// They may include erased tenants.
-    pub fn readings_at(&self, horizon: Horizon) -> crate::AllItems {
+    pub fn readings_at(&self, horizon: Horizon) -> crate::AllReadings {
         let committed = self.shared.committed.read();
         let records = self.shared.version().records(committed.erased());
-        (records.sorting_in(self.shared.scratch())).into_groups(horizon.max(committed.horizon()))
+        (records.sorting_in(self.shared.scratch())).into_readings(horizon.max(committed.horizon()))
     }
 
     /// Whether the store has ever had a void or a mark. Until then its keys only grow.
@@ -263,7 +263,7 @@ impl StoreReader for DiskReader {
             shared: Arc::clone(&shared),
         };
         let failing = Arc::clone(&shared);
-        let readings = (records.sorting_in(shared.scratch())).into_groups(committed.horizon());
+        let readings = (records.sorting_in(shared.scratch())).into_readings(committed.horizon());
         let readings =
             readings.map(move |read| read.inspect_err(|error| failing.fail(error.clone())));
         let counts = move || {
@@ -279,7 +279,7 @@ impl StoreReader for DiskReader {
             let next = move || tenants.next().transpose();
             Ok(Box::new(std::iter::from_fn(next)) as AllCounts)
         };
-        Ok(Snapshot::of_visible(committed, keys, readings, counts))
+        Ok(Snapshot::of_visible(committed, keys, Box::new(readings), counts))
     }
 
     fn generation(&self) -> Option<KeptGeneration> {

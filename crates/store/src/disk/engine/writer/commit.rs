@@ -20,7 +20,7 @@ use crate::disk::run::kinds;
 use crate::state::checkpoint::Image;
 use crate::state::earliest::Earliest;
 use crate::{CommittedState, StoreError};
-use headcount_model::GroupName;
+use headcount_model::{GroupKind, GroupName};
 use headcount_replication::Position;
 use headcount_runtime::workers::off_workers_if;
 
@@ -64,14 +64,18 @@ impl DiskStore {
             if let Some(frozen) = &version.frozen {
                 hidden += frozen.read().tenants.hidden(erased);
             }
-            self.staged_readings.prepare();
+            let of_changes = self.staged_readings.lines();
+            let lines = [&self.staged.firsts, &of_changes];
             let mut committed = self.shared.committed.write();
             let mut memtable = version.memtable.write();
             memtable.keys.insert_absent(self.staged_keys.as_slice());
             memtable.tenants.apply(&self.staged);
             memtable.derive(self.staged_keys.as_slice(), &older);
-            (self.shared.totals).commit(self.staged_readings.changes(), erased);
-            self.staged_readings.apply_to(&mut memtable.meters);
+            self.shared.totals.commit(&lines, erased);
+            for lines in lines {
+                memtable.meters.add_lines(lines);
+            }
+            self.staged_readings.keep_in(&mut memtable.meters);
             committed.apply(&self.staged, &memtable.tenants);
             self.assert_position_reached(&committed);
             hidden += memtable.tenants.hidden(erased);
@@ -161,7 +165,8 @@ impl DiskStore {
                 || memtable.names_bytes() > options.tenants_bytes_max()
                 || memtable.meters.bytes() > options.meters_bytes_max()
         };
-        if is_full || self.journal.position() >= options.segment_bytes_max {
+        let is_outdated = !self.journal.takes_readings && self.staged.has_readings();
+        if is_full || is_outdated || self.journal.position() >= options.segment_bytes_max {
             self.freeze()?;
         }
         Ok(())
@@ -169,13 +174,9 @@ impl DiskStore {
 
     fn append_record(&mut self) -> Result<Vec<Earliest>, StoreError> {
         let kinds = self.staged.tenants().iter().map(GroupName::kind);
-        let mut kinds = kinds.chain(
-            self.staged
-                .readings()
-                .first()
-                .map(|(group, _)| group.kind()),
-        );
-        let is_first_provisional = !self.staged.readings().is_empty()
+        let has_readings = self.staged.has_readings();
+        let mut kinds = kinds.chain(has_readings.then_some(GroupKind::ReadingIds));
+        let is_first_provisional = has_readings
             && !self.shared.committed.read().has_provisional
             && self.staged.has_provisional();
         if is_first_provisional || !kinds.clone().all(|kind| self.allowed.contains(&kind)) {

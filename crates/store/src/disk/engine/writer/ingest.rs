@@ -19,7 +19,7 @@ use crate::disk::run::{Run, kinds};
 use crate::disk::sorter::HashSorter;
 use crate::state::checkpoint::Image;
 use crate::{CommittedState, Key, StoreError};
-use headcount_model::{GroupKind, GroupName, ItemHash, TenantName};
+use headcount_model::{GroupKind, GroupName, ItemHash, ReadingBatch, TenantName};
 use headcount_replication::Position;
 
 /// The tenants whose readings an ingest may change, and whose running totals it therefore drops.
@@ -36,39 +36,49 @@ impl DiskStore {
         self.ingest = Some(IngestKeys::default());
     }
 
-    /// Adds keys to the ingest. Those that the store has now are not written to ingest runs. The
-    /// finish looks up the keys that are committed later.
-    pub(crate) fn stage_ingest(
+    /// Lets `push` add to the open ingest. Ends the ingest if there is no space.
+    pub(super) fn ingest_with(
         &mut self,
-        group: &GroupName,
-        hashes: &[ItemHash],
+        push: impl FnOnce(&mut Self, &mut IngestKeys) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let done = self.push_ingested(group, hashes);
+        let done = self.shared.check_space().and_then(|()| {
+            let mut ingest = self.ingest.take().ok_or(StoreError::NoIngest)?;
+            let done = push(self, &mut ingest);
+            self.ingest = Some(ingest);
+            done
+        });
         if done.as_ref().is_err_and(StoreError::is_full) {
             self.drop_ingest();
         }
         done
     }
 
-    fn push_ingested(&mut self, group: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError> {
-        self.shared.check_space()?;
-        let mut ingest = self.ingest.take().ok_or(StoreError::NoIngest)?;
+    /// Adds keys to the ingest. Those that the store has now are not written to ingest runs. The
+    /// finish looks up the keys that are committed later.
+    pub(super) fn push_keys(
+        &mut self,
+        ingest: &mut IngestKeys,
+        group: &GroupName,
+        hashes: &[ItemHash],
+    ) -> Result<(), StoreError> {
         let is_hidden = self.shared.committed.read().erased().hides(group);
         let hashes = if is_hidden { &[] } else { hashes };
-        let mut chunks = hashes.chunks(KEYS_AT_ONCE);
-        let done = chunks.try_for_each(|some| {
-            if group.kind() == GroupKind::Readings {
-                return ingest.readings.push(&self.shared, group, some);
-            }
+        for some in hashes.chunks(KEYS_AT_ONCE) {
             ingest.arrived.push(group, some);
             if ingest.is_look_up_due() {
-                self.look_up_arrived(&mut ingest)
-            } else {
-                Ok(())
+                self.look_up_arrived(ingest)?;
             }
-        });
-        self.ingest = Some(ingest);
-        done
+        }
+        Ok(())
+    }
+
+    pub(super) fn push_readings(
+        &self,
+        ingest: &mut IngestKeys,
+        readings: &ReadingBatch,
+    ) -> Result<(), StoreError> {
+        let erased = Arc::clone(self.shared.committed.read().erased());
+        ingest.readings.push(&self.shared, readings, &erased)
     }
 
     /// Looks up the buffered keys, and keeps only the keys that the store lacks.
@@ -118,7 +128,8 @@ impl DiskStore {
         }
         let mut ingest = IngestKeys::default();
         let pushed = self.push_staged(&mut ingest);
-        let posted = (self.staged.readings().iter()).map(|(group, _)| group.tenant().into());
+        let posted = self.staged.all_readings().into_iter();
+        let posted = posted.flat_map(ReadingBatch::tenants).map(TenantName::from);
         let changed = Changed::Only(posted.chain(self.staged.erased().iter().cloned()).collect());
         let position = std::mem::take(&mut self.staged_position);
         let complete = self.staged.complete();
@@ -148,8 +159,8 @@ impl DiskStore {
                 ingest.push_absent(&self.shared, group, &hashes)?;
             }
         }
-        let mut readings = self.staged.readings().iter();
-        readings.try_for_each(|(group, hash)| ingest.readings.push(&self.shared, group, &[*hash]))
+        let mut readings = self.staged.all_readings().into_iter();
+        readings.try_for_each(|readings| self.push_readings(ingest, readings))
     }
 
     fn merge_ingest(
@@ -290,7 +301,7 @@ impl DiskStore {
                 next.allow(run.first_kind());
             }
             if committed.reading_ids() > 0 {
-                next.allow(GroupKind::Readings);
+                next.allow(GroupKind::ReadingIds);
                 next.has_provisional |= committed.has_provisional;
             }
         })?;

@@ -29,10 +29,9 @@ use crate::disk::meters::staged::StagedReadings;
 use crate::disk::run::lookup::Lookups;
 use crate::disk::{DiskOptions, DiskReader};
 use crate::fs::vfs::Files;
-use crate::{Key, Store, StoreError, TenantNumber, WriteBatch};
+use crate::{InsertedReadings, Key, Store, StoreError, TenantNumber, WriteBatch};
 use headcount_model::{
-    ErasedTenants, GroupKind, GroupName, ItemHash, Miss, NewBits, TenantItems, TenantName,
-    item_count,
+    ErasedTenants, GroupKind, GroupName, ItemHash, NewBits, ReadingBatch, TenantItems, TenantName,
 };
 use headcount_replication::{
     BatchId, BatchVerdict, Epoch, EpochPosition, KeptGeneration, Position,
@@ -60,7 +59,6 @@ pub struct DiskStore {
     pub(crate) staged_keys: KeySet,
     pub(crate) dated: DatedTenants,
     pub(crate) staged_readings: StagedReadings,
-    pub(crate) misses: Vec<(GroupName, ItemHash, Miss)>,
     /// See [`Store::take_corrections`].
     pub(crate) corrections: u64,
     /// Whether only erasure marks were inserted since the last commit; `None` if nothing was.
@@ -146,7 +144,6 @@ impl DiskStore {
             staged_keys: KeySet::with_capacity(0),
             dated: DatedTenants::default(),
             staged_readings: StagedReadings::default(),
-            misses: Vec::new(),
             corrections: 0,
             only_erases: None,
             erased_before: None,
@@ -247,34 +244,16 @@ impl Store for DiskStore {
         std::mem::take(&mut self.corrections)
     }
 
-    fn take_misses(&mut self) -> Vec<(GroupName, ItemHash, Miss)> {
-        std::mem::take(&mut self.misses)
-    }
-
     fn insert_all(
         &mut self,
         items: &[TenantItems],
         marks: Option<&mut NewBits>,
     ) -> Result<u64, StoreError> {
-        let is_readings = |group: &TenantItems| group.kind() == GroupKind::Readings;
-        if items.iter().any(is_readings) {
-            let (readings, keys): (Vec<_>, Vec<_>) =
-                items.iter().partition(|group| is_readings(group));
-            let keys = Vec::from_iter(keys.into_iter().cloned());
-            return self
-                .guarded(|store| Ok(store.stage(&keys)? + store.stage_readings(&readings)?));
-        }
-        let added = self.guarded(|store| store.stage(items))?;
-        if let Some(marks) = marks {
-            let count = item_count(items);
-            match added {
-                0 => {}
-                // The common case, since few items are duplicates.
-                all if all == count as u64 => marks.mark_first(count),
-                _ => self.mark_fresh(items, marks),
-            }
-        }
-        Ok(added)
+        self.guarded(|store| store.insert_keys(items, marks))
+    }
+
+    fn insert_readings(&mut self, readings: &ReadingBatch) -> Result<InsertedReadings, StoreError> {
+        self.guarded(|store| store.stage_readings(readings))
     }
 
     fn judge(&self, id: BatchId, checksum: u32) -> BatchVerdict {
@@ -339,7 +318,11 @@ impl Store for DiskStore {
     }
 
     fn ingest(&mut self, group: &GroupName, hashes: &[ItemHash]) -> Result<(), StoreError> {
-        self.guarded(|store| store.stage_ingest(group, hashes))
+        self.guarded(|store| store.ingest_with(|store, to| store.push_keys(to, group, hashes)))
+    }
+
+    fn ingest_readings(&mut self, readings: &ReadingBatch) -> Result<(), StoreError> {
+        self.guarded(|store| store.ingest_with(|store, to| store.push_readings(to, readings)))
     }
 
     fn finish_ingest(&mut self, position: &Position, complete: bool) -> Result<(), StoreError> {

@@ -2,80 +2,100 @@
 //!
 //! Invariant: a reading's effect is computed against all memtables and runs of the store.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::DiskStore;
-use crate::disk::chunk::record::ReadingRecord;
 use crate::disk::engine::shared::SharedEngine;
 use crate::disk::meters::facts::IdFacts;
 use crate::disk::meters::lookup::RecordLookup;
 use crate::disk::meters::staged::StagingOutcome;
-use crate::{Key, StoreError};
-use headcount_model::{GroupName, Miss, TenantItems, TenantName};
+use crate::{InsertedReadings, StoreError};
+use headcount_model::{
+    ChunkRow, GroupName, Horizon, Miss, NewBits, ReadingBatch, TenantItems, TenantName,
+    is_always_listed,
+};
 use headcount_telemetry as telemetry;
 
 impl DiskStore {
-    /// Stages the readings of `groups` that change something. Returns their number.
-    pub(super) fn stage_readings(&mut self, groups: &[&TenantItems]) -> Result<u64, StoreError> {
-        self.only_erases = Some(false);
-        let committed = || Arc::clone(self.shared.committed.read().erased());
-        let erased = self.erased_before.get_or_insert_with(committed);
-        let kept = groups
-            .iter()
-            .filter(|group| !self.staged.drops(erased, &group.tenant));
-        let facts = IdFacts::new(
-            kept.flat_map(|group| group.hashes.iter().map(|hash| (&group.tenant, *hash))),
-        );
+    /// Stages the ids of `readings` that are new, and the readings that change something.
+    pub(super) fn stage_readings(
+        &mut self,
+        readings: &ReadingBatch,
+    ) -> Result<InsertedReadings, StoreError> {
+        let chunk = readings.chunk();
+        let by_tenant = readings.by_tenant();
+        let ids = Vec::from_iter(by_tenant.iter().map(|(tenant, indexes)| TenantItems {
+            tenant: GroupName::of_reading_ids(tenant),
+            hashes: (indexes.iter().map(|at| chunk.slots()[*at as usize].hash)).collect(),
+        }));
+        let mut inserted = InsertedReadings::none_of(readings);
+        // Unlike `inserted.marks`, these are in the order of `ids`.
+        let mut are_new = NewBits::none_of(readings.len());
+        inserted.new = self.insert_keys(&ids, Some(&mut are_new))?;
+        let mut are_new = (0..).map(|place| are_new.has(place));
+        let staged_before = self.staged.firsts.len() + self.staged.readings.len();
+        let horizon = (self.staged.horizon()).max(self.shared.committed.read().horizon());
+        let erased = self.erased_before.clone().unwrap_or_default();
+        let are_listed = Vec::from_iter(chunk.shapes().map(is_always_listed));
+        let mut facts = IdFacts::none_of(readings);
+        let mut others = Vec::new();
+        for ((tenant, indexes), ids) in by_tenant.iter().zip(&ids) {
+            others.clear();
+            for (&index, is_new) in indexes.iter().zip(&mut are_new) {
+                let at = index as usize;
+                let slot = &chunk.slots()[at];
+                if is_new {
+                    inserted.marks.mark(at);
+                }
+                if is_new && are_listed[slot.shape as usize] && slot.time_ms >= horizon.ms() {
+                    let is_first = true;
+                    (self.staged.firsts).push(tenant, &ChunkRow { is_first, ..chunk.row(at) });
+                } else {
+                    others.push(index);
+                }
+            }
+            if !self.staged.drops(&erased, &ids.tenant) {
+                facts.add(tenant, &others);
+            }
+        }
+        if !facts.is_empty() {
+            inserted.misses = self.stage_facts(&facts, horizon)?;
+        }
+        let staged = self.staged.firsts.len() + self.staged.readings.len();
+        inserted.changed = (staged - staged_before) as u64;
+        Ok(inserted)
+    }
+
+    /// Compares readings with the records of their ids. Returns their misses, ascending by index.
+    fn stage_facts(
+        &mut self,
+        facts: &IdFacts<'_>,
+        horizon: Horizon,
+    ) -> Result<Vec<(usize, Miss)>, StoreError> {
         let version = self.shared.version();
         let mut outcome = StagingOutcome {
-            horizon: (self.staged.horizon()).max(self.shared.committed.read().horizon()),
+            horizon,
             ..StagingOutcome::default()
         };
         let mut lookup = RecordLookup::new(&version.runs);
-        let horizon = outcome.horizon;
-        self.staged_readings.begin_insert(groups.len());
-        outcome.changing.reserve(groups.len());
-        let ids = facts
-            .tenants()
-            .map(|it| GroupName::of_reading_ids(it.tenant()));
-        let ids = Vec::from_iter(ids);
+        self.staged_readings.begin_insert(&self.staged.firsts);
         let displaced_bytes_max = self.shared.options.displaced_bytes_max();
         version.with_memtables(|memtables| {
-            let numbers = self.staged.numbers(&ids, &memtables[0].tenants);
-            for (of_tenant, number) in facts.by_tenant().zip(numbers) {
-                for facts in of_tenant {
-                    // An id whose key is staged is new, and has no record yet.
-                    let key = number.map(|number| Key::new(number, &facts.hash));
-                    let look_up = || {
-                        if key.is_some_and(|key| self.staged_keys.contains(&key)) {
-                            Ok(ReadingRecord::default())
-                        } else {
-                            facts.look_up(&mut lookup, memtables, horizon)
-                        }
-                    };
-                    self.staged_readings.add(facts, look_up, &mut outcome)?;
-                    self.staged_readings.limit(displaced_bytes_max);
-                }
+            for facts in facts.by_id() {
+                let look_up = || facts.look_up(&mut lookup, memtables, horizon);
+                (self.staged_readings).add(facts, look_up, &mut self.staged, &mut outcome)?;
+                self.staged_readings.limit(displaced_bytes_max);
             }
             Ok::<_, StoreError>(())
         })?;
-        let changes = outcome.changing.len() as u64;
-        for (group, hash) in outcome.changing {
-            self.staged.add_reading(group, hash);
-        }
-        let misses = outcome.misses.iter();
-        self.misses = (misses.map(|(fact, miss)| (fact.group.clone(), fact.hash, *miss))).collect();
-        let expired = self
-            .misses
-            .iter()
-            .filter(|(.., miss)| *miss == Miss::Expired);
+        let expired = (outcome.misses.iter()).filter(|(_, miss)| *miss == Miss::Expired);
         if let count @ 1.. = expired.count() {
             telemetry::count(telemetry::READINGS_EXPIRED, count as u64);
         }
         self.corrections += outcome.corrections;
         self.shared.note_conflicts(&outcome.conflicts);
-        Ok(changes)
+        outcome.misses.sort_unstable_by_key(|(index, _)| *index);
+        Ok(outcome.misses)
     }
 }
 

@@ -10,18 +10,37 @@ use crate::disk::memtable::Memtable;
 use crate::disk::run::lookup::AskedTenant;
 use crate::state::tenants::TenantTable;
 use crate::{Key, StoreError, TenantNumber};
-use headcount_model::{NewBits, TenantItems, only_erases};
+use headcount_model::{NewBits, TenantItems, item_count, only_erases};
 use headcount_telemetry as telemetry;
 
 /// Stands for the number of a tenant that a memtable does not have. No key has it.
 const UNKNOWN: TenantNumber = TenantNumber(u32::MAX);
 
 impl DiskStore {
+    /// See [`Store::insert_all`](crate::Store::insert_all).
+    pub(super) fn insert_keys(
+        &mut self,
+        items: &[TenantItems],
+        marks: Option<&mut NewBits>,
+    ) -> Result<u64, StoreError> {
+        let added = self.stage(items)?;
+        if let Some(marks) = marks {
+            let count = item_count(items);
+            match added {
+                0 => {}
+                // The common case, since few items are duplicates.
+                all if all == count as u64 => marks.mark_first(count),
+                _ => self.mark_fresh(items, marks),
+            }
+        }
+        Ok(added)
+    }
+
     /// Stages those of `items` that are neither committed nor staged. Returns their number.
     ///
     /// All keys are looked up in one memtable or run before the next. The lookups of one loop do
     /// not depend on each other, so the processor waits for many cache misses at the same time.
-    pub(crate) fn stage(&mut self, items: &[TenantItems]) -> Result<u64, StoreError> {
+    fn stage(&mut self, items: &[TenantItems]) -> Result<u64, StoreError> {
         if !items.is_empty() && self.only_erases != Some(false) {
             self.only_erases = Some(only_erases(items));
         }
@@ -102,7 +121,7 @@ impl DiskStore {
     ///
     /// The absent keys are in `fresh`, in the order of the items. A repeated key is fresh at its
     /// first occurrence only.
-    pub(crate) fn mark_fresh(&self, items: &[TenantItems], marks: &mut NewBits) {
+    fn mark_fresh(&self, items: &[TenantItems], marks: &mut NewBits) {
         let mut fresh = self.fresh.iter().peekable();
         let groups = items.iter().filter(|group| !group.hashes.is_empty());
         let mut place = 0;

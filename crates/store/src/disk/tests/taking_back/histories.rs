@@ -170,9 +170,12 @@ pub(super) fn check_usage(model: &Model, store: &impl Subject, sizes: Sizes) {
 pub(super) fn ingest_snapshot(store: &mut impl Store, from: &impl StoreReader) {
     store.begin_ingest().expect("begun");
     let snapshot = from.snapshot().expect("read");
-    for group in snapshot.items.chain(snapshot.readings) {
+    for group in snapshot.items {
         let group = group.expect("read");
         store.ingest(&group.tenant, &group.hashes).expect("taken");
+    }
+    for readings in snapshot.readings {
+        store.ingest_readings(&readings.expect("read")).expect("taken");
     }
     store
         .finish_ingest(&Position::default(), true)

@@ -17,9 +17,10 @@ use proptest::prelude::*;
 use self::estimates::Stage;
 use super::histories::{Subject, ingest_snapshot};
 use super::*;
+use crate::disk::chunk::dimensions::SplitChunk;
 use crate::disk::chunk::codec::Encoder;
 use crate::disk::chunk::summary::Summary;
-use crate::disk::chunk::{Chunk, ChunkKind, ChunkRow};
+use crate::disk::chunk::{ChunkKind};
 use crate::disk::is_ledger_right;
 use crate::disk::meters::answer::Begun;
 use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
@@ -30,10 +31,7 @@ use crate::disk::sim_disk::{DiskFault, Random};
 use crate::disk::tests::salvage::salvage;
 use crate::fs::vfs::Files;
 use crate::memory::MemoryStore;
-use headcount_model::{
-    Aggregate, Decimal, Digest, DistinctOf, EntryHasher, Horizon, ListEntry, ListOf, MeterAnswer,
-    MeterPageQuery, MeterQuestion, Order, Period, Subset, TenantSpan, Version,
-};
+use headcount_model::{Aggregate, Decimal, Digest, DistinctOf, EntryHasher, Horizon, ListEntry, ListOf, MeterAnswer, MeterPageQuery, MeterQuestion, Order, Period, Subset, TenantSpan, Version, Chunk, ChunkRow, ReadingBatch};
 
 const QUARTER_MS: u64 = 900_000;
 /// Periods of two buckets: on quarter-hours, and between them.
@@ -96,22 +94,24 @@ fn reading(revision: u64, values: &[(&str, i64)]) -> Option<Reading> {
     })
 }
 
-/// The groups of posts: each version after its id.
-fn groups(posts: &[Post]) -> Vec<TenantItems> {
-    let mut groups = Vec::new();
+fn batch_of(posts: &[Post]) -> ReadingBatch {
+    let mut batch = ReadingBatch::new();
     for (at, ids, reading) in posts {
         let version = version(reading.as_ref());
         let has_id = reading.iter().any(|reading| reading.has_id);
         for id in ids.clone() {
-            let text = has_id.then(|| id.to_string());
-            let group = GroupName::of_reading(tenant(*at).tenant(), &version, text.as_deref());
-            groups.extend([group.ids(), group].map(|group| TenantItems {
-                tenant: group,
-                hashes: [hash(id)].into(),
-            }));
+            let text = if has_id { id.to_string() } else { String::new() };
+            batch.add(tenant(*at).tenant(), hash(id), &text, &version);
         }
     }
-    groups
+    batch
+}
+
+/// Inserts one reading with its id.
+fn insert_one(store: &mut impl Store, tenant: &TenantName, id: u32, version: &Version) {
+    let mut batch = ReadingBatch::new();
+    batch.add(tenant.tenant(), hash(id), &id.to_string(), version);
+    store.insert_readings(&batch).expect("inserted");
 }
 
 fn passes(reading: &Reading, filter: &BTreeMap<String, BTreeSet<String>>) -> bool {
@@ -170,7 +170,7 @@ impl Known {
         // Versions of an id meet within a batch, and between the batches of a commit.
         let batches = posts.split_at(posts.len() / 2);
         for batch in [batches.0, batches.1] {
-            store.insert_all(&groups(batch), None).expect("inserted");
+            store.insert_readings(&batch_of(batch)).expect("inserted");
         }
         store.commit().expect("committed");
         self.add(posts);
@@ -694,7 +694,7 @@ fn expiring_step() -> impl Strategy<Value = Step> {
 
 fn expire_amid(known: &mut Known, store: &mut impl Store, before_ms: u64, posts: &[Post]) {
     let (earlier, later) = posts.split_at(posts.len() / 2);
-    store.insert_all(&groups(earlier), None).expect("inserted");
+    store.insert_readings(&batch_of(earlier)).expect("inserted");
     known.add(earlier);
     known.expire(store, before_ms);
     known.commit(store, later);
@@ -705,12 +705,17 @@ fn divided(store: &impl StoreReader) -> [DiskStore; 2] {
         let mut part = open(&SimFiles::new());
         let snapshot = store.snapshot().expect("read");
         part.begin_ingest().expect("begun");
-        for group in snapshot.items.chain(snapshot.readings) {
+        for group in snapshot.items {
             let mut group = group.expect("read");
             group
                 .hashes
                 .retain(|hash| hash.0[0] % 2 == half || group.tenant.horizon().is_some());
             part.ingest(&group.tenant, &group.hashes).expect("taken");
+        }
+        for readings in snapshot.readings {
+            let readings = readings.expect("read");
+            let own = readings.iter().filter(|(_, row)| row.hash.0[0] % 2 == half);
+            part.ingest_readings(&own.collect()).expect("taken");
         }
         part.finish_ingest(&Position::default(), true)
             .expect("ingested");
@@ -830,7 +835,7 @@ fn correct_with_faults(memory_bytes_max: usize, journaled: u64) {
         known.commit(&mut store, &first);
         let began = files.operations();
         files.inject(fault);
-        let inserted = store.insert_all(&groups(&later), None);
+        let inserted = store.insert_readings(&batch_of(&later));
         let committed = inserted.and_then(|_| store.commit());
         assert!(committed.is_err() || store.commit == 1 + journaled);
         if committed.as_ref().is_err_and(|error| error.is_full()) {
@@ -882,12 +887,7 @@ fn an_id_with_thousands_of_meters_spans_blocks_and_is_voided_in_all() {
 fn a_retry_changes_nothing_and_other_content_is_a_conflict() {
     let mut store = open(&SimFiles::new());
     let mut changes = |post: Post| {
-        let changes = store
-            .insert_all(
-                &Vec::from_iter(groups(&[post]).into_iter().skip(1).step_by(2)),
-                None,
-            )
-            .expect("inserted");
+        let changes = store.insert_readings(&batch_of(&[post])).expect("inserted").changed;
         store.commit().expect("committed");
         (changes, store.reader().stats().conflicts)
     };
@@ -1038,10 +1038,10 @@ fn a_wrong_shape_line_or_summary_is_found() {
         let mut summary = Summary::with_digests();
         rows.iter().for_each(|row| chunk.push(row));
         if kind == ChunkKind::Summary {
-            summary.add(&std::mem::take(&mut chunk).split());
+            summary.add(&SplitChunk::of(&std::mem::take(&mut chunk)));
             summary.write_to(&mut chunk);
         }
-        let encode = |out: &mut Vec<u8>| Encoder::default().encode(&chunk.split(), kind, out);
+        let encode = |out: &mut Vec<u8>| Encoder::default().encode(&SplitChunk::of(&chunk), kind, out);
         StoredChunk::new(&tenant(1), kind, Bounds::default(), encode)
     };
     let pairs = |id| {
@@ -1091,20 +1091,6 @@ fn a_wrong_shape_line_or_summary_is_found() {
         store.shared.change_version(|next| next.runs.push(run));
         assert_eq!(is_ledger_right(&store.reader()).expect("read"), is_right);
     }
-}
-
-#[test]
-fn the_text_of_another_id_is_not_kept() {
-    let mut store = open(&SimFiles::new());
-    let mut items = groups(&[(1, 0..1, reading(0, &[("a", 7)]))]);
-    items
-        .iter_mut()
-        .for_each(|group| group.hashes = [hash(1)].into());
-    store.insert_all(&items, None).expect("inserted");
-    store.commit().expect("committed");
-    let mut snapshot = store.reader().snapshot().expect("taken").readings;
-    let kept = snapshot.next().expect("a reading").expect("read");
-    assert_eq!(kept.tenant.reading().map(|reading| reading.1), Some(None));
 }
 
 #[test]
@@ -1317,12 +1303,7 @@ fn a_tenant_with_one_reading_takes_little_memory_also_after_a_replay() {
     let mut store = open_with(&files, roomy_options());
     for number in 0..100 {
         let tenant = TenantName::new(&format!("user-{number}")).expect("valid");
-        let group = GroupName::of_reading(tenant.tenant(), &version, Some("0"));
-        let groups = [group.ids(), group].map(|group| TenantItems {
-            tenant: group,
-            hashes: [hash(0)].into(),
-        });
-        store.insert_all(&groups, None).expect("inserted");
+        insert_one(&mut store, &tenant, 0, &version);
     }
     store.commit().expect("committed");
     let bytes = |store: &DiskStore| store.shared.version().memtable.read().meters.bytes();

@@ -179,7 +179,7 @@ impl Calendar {
 
     fn post(&self, customer: &Customer, readings: u64) {
         let changes = readings_of(customer.number, readings as usize, self.now_ms);
-        self.cache.commit(&changes, &ErasedTenants::default());
+        self.cache.commit(&[&changes], &ErasedTenants::default());
         self.settle();
     }
 

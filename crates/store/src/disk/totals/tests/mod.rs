@@ -12,9 +12,8 @@ use super::policy::Budget;
 use super::table::{CountAndSum, Table};
 use super::tenant::Tenant;
 use super::{Request, ScannedMove, Seeding};
-use crate::disk::chunk::record::{FirstVersion, StagedChange};
 use crate::disk::sim_disk::Random;
-use headcount_model::{GroupName, ItemHash, LimitMeasure, Scope, TenantName, Version};
+use headcount_model::{ItemHash, LimitMeasure, Scope, TenantName, Version, ReadingBatch, ChunkRow};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -57,36 +56,26 @@ fn table_of(users: u32) -> Table {
 }
 
 /// The first readings of new users of the meter `calls`.
-fn new_users(tenant: u64, users: Range<u32>, time_ms: u64) -> Vec<StagedChange> {
-    let change = |user: u32| {
+fn new_users(tenant: u64, users: Range<u32>, time_ms: u64) -> ReadingBatch {
+    let mut lines = ReadingBatch::new();
+    for user in users {
         let user = format!("new-{user}");
         let amounts = &mut [("calls", 1.into())];
         let dimensions = &mut [("user", user.as_str())];
         let version = Version::new((0, time_ms), amounts, dimensions).expect("valid");
-        let first = FirstVersion {
-            hash: ItemHash::of_id(&user),
-            group: GroupName::of_reading(name(tenant).tenant(), &version, None),
-            has_id: false,
-            has_line: true,
-        };
-        StagedChange::First(name(tenant), first)
-    };
-    users.map(change).collect()
+        lines.add(name(tenant).tenant(), ItemHash::of_id(&user), "", &version);
+    }
+    lines
 }
 
 /// Readings of one known user, of the meters `calls` and `tokens`.
-fn readings_of(tenant: u64, count: usize, time_ms: u64) -> Vec<StagedChange> {
+fn readings_of(tenant: u64, count: usize, time_ms: u64) -> ReadingBatch {
     let amounts = &mut [("calls", 1.into()), ("tokens", 1.into())];
     let version = Version::new((0, time_ms), amounts, &mut [("user", "0")]).expect("valid");
     let tenant = name(tenant);
-    let first = FirstVersion {
-        hash: ItemHash::of_id("any"),
-        group: GroupName::of_reading(tenant.tenant(), &version, None),
-        has_id: false,
-        has_line: true,
-    };
-    let change = |_| StagedChange::First(tenant.clone(), first.clone());
-    (0..count).map(change).collect()
+    let mut buffer = Vec::new();
+    let line = ChunkRow::new(ItemHash::of_id("any"), "", &version, &mut buffer);
+    std::iter::repeat_n((tenant.tenant(), line), count).collect()
 }
 
 /// Uses the entries as a store's reads do.
@@ -271,7 +260,7 @@ fn a_commit_leaves_evicted_tables_to_its_caller_while_the_budget_allows() {
     let mut cache = Cache::new(1 << 20);
     let day = |day| limit("calls", period(day * DAY_MS, DAY_MS), 1_000);
     (0..20).for_each(|at| _ = cache.scans_in(2, 0, &day(at)));
-    cache.entries.commit(&new_users(0, 0..1_500, 19 * DAY_MS));
+    cache.entries.commit(&[&new_users(0, 0..1_500, 19 * DAY_MS)]);
     assert!(cache.entries.take_excess().bytes > 0);
     assert!(!cache.scans(0, &day(19)));
 }
@@ -288,10 +277,10 @@ fn a_commit_stays_within_the_budget_and_spares_tables_in_use() {
         }
     }
     let changes = [1, 2, 3, 4, 0].map(|tenant| new_users(tenant, 0..1_200, 28 * DAY_MS));
-    let changes: Vec<_> = changes.into_iter().flatten().collect();
+    let changes = Vec::from_iter(changes.iter().flat_map(ReadingBatch::iter));
     // Nothing is freed between the parts, as in one commit.
     for part in changes.chunks(200) {
-        cache.entries.commit(part);
+        cache.entries.commit(&[&part.iter().copied().collect()]);
         cache.entries.assert_consistent();
         assert!(cache.entries.bytes_with_evicted() <= cache.budget.bytes_max());
     }
@@ -307,11 +296,11 @@ fn a_large_commit_updates_only_the_most_recently_read_tables() {
         (limits.iter()).for_each(|limit| _ = cache.scans(tenant, limit));
     }
     let updated = |cache: &Cache, tenant| cache.entries.tables_updated_at(&name(tenant), 0);
-    cache.entries.commit(&new_users(0, 0..1_000, 0));
+    cache.entries.commit(&[&new_users(0, 0..1_000, 0)]);
     assert_eq!(updated(&cache, 0), 64);
     let mut changes = new_users(0, 1_000..10_000, 0);
-    changes.extend(new_users(1, 0..10, 0));
-    cache.entries.commit(&changes);
+    changes.extend(new_users(1, 0..10, 0).iter());
+    cache.entries.commit(&[&changes]);
     cache.entries.assert_consistent();
     assert_eq!([0, 1].map(|tenant| updated(&cache, tenant)), [16, 64]);
     assert!(!cache.scans(0, &limits[63]));
@@ -345,7 +334,7 @@ fn a_table_that_a_commit_drops_during_its_move_hides_no_line_from_the_others() {
     }
     let calls = limit("calls", period, 0);
     cache.scans(0, &calls);
-    (cache.entries).commit(&new_users(0, 0..7_000, DAY_MS + HOUR_MS));
+    (cache.entries).commit(&[&new_users(0, 0..7_000, DAY_MS + HOUR_MS)]);
     let table = snapshot(&mut cache, &calls).table.expect("kept");
     assert_eq!(table.all.count, 7_000);
 }
@@ -358,7 +347,7 @@ fn unread_tables_survive_a_days_posts_and_go_once_they_have_doubled() {
     (zones.iter()).for_each(|zone| _ = cache.scans_in(20, 0, zone));
     let mut tables_after = |readings: usize| {
         let post = readings_of(0, 1_000, 25 * DAY_MS);
-        (0..readings / 1_000).for_each(|_| cache.entries.commit(&post));
+        (0..readings / 1_000).for_each(|_| cache.entries.commit(&[&post]));
         cache.entries.assert_consistent();
         cache.entries.tables_updated_at(&name(0), 25 * DAY_MS)
     };
@@ -377,7 +366,7 @@ fn lines_of_other_meters_age_a_table_too_and_a_past_month_is_not_among_the_lates
     }
     let post = readings_of(0, 1_000, 2 * MONTH_MS);
     let mut tables_after = |readings: usize| {
-        (0..readings / 1_000).for_each(|_| cache.entries.commit(&post));
+        (0..readings / 1_000).for_each(|_| cache.entries.commit(&[&post]));
         cache.entries.tables_updated_at(&name(0), 2 * MONTH_MS)
     };
     assert_eq!([100_000, 100_000].map(&mut tables_after), [3, 1]);

@@ -14,11 +14,7 @@ fn numbered(number: u32) -> TenantName {
 fn commit(store: &mut DiskStore, readings: impl Iterator<Item = (u32, u32, Option<Reading>)>) {
     for (tenant, id, reading) in readings {
         let version = version(reading.as_ref());
-        let text = id.to_string();
-        let group = GroupName::of_reading(numbered(tenant).tenant(), &version, Some(&text));
-        for group in [group.ids(), group] {
-            store.insert(&group, &[hash(id)]).expect("inserted");
-        }
+        insert_one(store, &numbered(tenant), id, &version);
     }
     store.commit().expect("committed");
 }

@@ -23,10 +23,7 @@ fn commit_named(store: &mut DiskStore, counts: &BTreeMap<TenantName, u32>) {
             // A void is stored as a record.
             let version = version.ok().filter(|_| id % 3 > 0);
             let version = version.unwrap_or_else(Version::void);
-            let group = GroupName::of_reading(tenant.tenant(), &version, Some(&id.to_string()));
-            for group in [group.ids(), group] {
-                store.insert(&group, &[hash(id)]).expect("inserted");
-            }
+            insert_one(store, tenant, id, &version);
         }
     }
     store.commit().expect("committed");
@@ -86,9 +83,8 @@ fn only_a_changed_id_gets_a_record() {
     known.commit(&mut store, &first);
     flush(&mut store);
     assert_eq!(records_in_last_run(&store), 0);
-    let mut retries = groups(&first);
-    retries.retain(|group| group.tenant.version().is_some());
-    assert_eq!(store.insert_all(&retries, None).expect("inserted"), 0);
+    let retries = store.insert_readings(&batch_of(&first)).expect("inserted");
+    assert_eq!((retries.new, retries.changed), (0, 0));
     // The first version still counts in `b`, and has no line of its own any more.
     known.commit(&mut store, &[(1, 10..13, reading(1, &[("a", 5)]))]);
     flush(&mut store);
@@ -160,7 +156,8 @@ fn a_snapshot_of_a_large_tenant_is_whole_and_sorted_with_any_free_space() {
     for bytes in [0, reserve_bytes + 20_000, u64::MAX / 2] {
         files.leave_space(bytes, false);
         let readings = store.reader().snapshot().expect("taken").readings;
-        let hashes = Vec::from_iter(readings.flat_map(|group| group.expect("read").hashes));
+        let slots = readings.flat_map(|some| some.expect("read").chunk().slots().to_vec());
+        let hashes = Vec::from_iter(slots.map(|slot| slot.hash));
         assert!(hashes.iter().eq(&BTreeSet::from_iter((0..4_000).map(hash))));
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: growth is asserted on counts of versions, never on time.
 
 use super::*;
-use crate::disk::chunk::record::{ReadingRecord, RecordChange, StagedChange};
+use crate::disk::chunk::record::{ReadingRecord, RecordChange};
 use crate::disk::chunk::stored_record::StoredRecord;
 use headcount_model::Miss;
 
@@ -47,27 +47,22 @@ fn effect_of(
 ) -> Effect {
     let before = look_up(&batches[0]);
     let mut outcomes = Vec::new();
-    let change = RecordChange::new((tenant(1), hash(0)), before.clone(), before, horizon);
-    let mut staged = StagedChange::Other(Box::new(change));
+    let mut change = RecordChange::new((tenant(1), hash(0)), before.clone(), before, horizon);
     for (at, batch) in batches.iter().enumerate() {
-        if at > 0 && staged.is_partial() {
-            staged.extend(&look_up(batch));
+        if at > 0 && change.before.is_partial {
+            change.extend(&look_up(batch));
         }
         for (new, id) in batch {
-            staged.update(horizon, |record| {
+            let record = change.edit(horizon);
                 let known = &record.versions;
                 let miss = known.miss_at(new, horizon);
                 let is_new = known.is_empty();
                 let is_conflict = known.is_contradicted_at(new, horizon);
                 outcomes.push((miss, is_new, is_conflict, record.accept(new, id, horizon)));
-            });
         }
     }
-    let StagedChange::Other(change) = staged else {
-        unreachable!("only a first version changes its form");
-    };
     let mut lines = Vec::new();
-    change.each_line(|entry, id, sign| lines.push((entry.clone(), id.to_owned(), sign)));
+    change.each_line(|line| lines.push((line.version(), line.id.to_owned(), line.count)));
     lines.sort();
     Effect {
         outcomes,
@@ -144,8 +139,8 @@ fn with_own_meter(revision: u64, number: u32) -> Post {
 
 /// The number of stored versions that are built to stage `post`.
 fn versions_built(store: &mut DiskStore, post: Post) -> usize {
-    (store.insert_all(&groups(&[post]), None)).expect("inserted");
-    let [StagedChange::Other(change)] = store.staged_readings.changes() else {
+    (store.insert_readings(&batch_of(&[post]))).expect("inserted");
+    let [change] = store.staged_readings.changes() else {
         panic!("the post must change a known id");
     };
     let built = change.before.versions.unordered().count();

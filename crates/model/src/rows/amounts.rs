@@ -5,8 +5,7 @@
 //! An amount is a zigzag LEB128 of twice its floor, plus 1 if it has a fraction. The fraction
 //! follows as a LEB128 of 16 times its digits plus the number of its trailing zeros.
 
-use crate::util::bytes::{ByteCursor, put_signed, put_varint};
-use headcount_model::Decimal;
+use crate::{Decimal, put_signed, put_varint, take_signed, take_varint};
 
 /// Powers of 10.
 const POWERS: [u64; 16] = {
@@ -19,8 +18,9 @@ const POWERS: [u64; 16] = {
     powers
 };
 
+/// Appends an amount.
 #[inline]
-pub(crate) fn put(out: &mut Vec<u8>, amount: Decimal) {
+pub fn put(out: &mut Vec<u8>, amount: Decimal) {
     let (whole, mut digits) = amount.parts();
     let mut zeros = 0;
     put_signed(out, whole << 1 | i128::from(digits != 0));
@@ -33,11 +33,11 @@ pub(crate) fn put(out: &mut Vec<u8>, amount: Decimal) {
 }
 
 #[inline]
-fn take(cursor: &mut ByteCursor<'_>) -> Option<Decimal> {
-    let doubled = cursor.signed()?;
+pub(super) fn take(bytes: &mut &[u8]) -> Option<Decimal> {
+    let doubled = take_signed(bytes)?;
     let packed = match doubled & 1 {
         0 => 0,
-        _ => cursor.varint()?,
+        _ => take_varint(bytes)?,
     };
     let fraction = (packed >> 4).checked_mul(POWERS[packed as usize & 0xf])?;
     Decimal::from_parts(doubled >> 1, fraction)
@@ -68,29 +68,27 @@ fn length(bytes: &[u8], count: usize) -> Option<usize> {
 
 /// Splits off the first `count` amounts; `None` if there are fewer.
 #[inline]
-pub(crate) fn split_off<'b>(bytes: &mut &'b [u8], count: usize) -> Option<&'b [u8]> {
+pub fn split_off<'b>(bytes: &mut &'b [u8], count: usize) -> Option<&'b [u8]> {
     bytes.split_off(..length(bytes, count)?)
 }
 
 /// Decodes the amount with this index, and advances past it; `None` if there are fewer.
 #[inline]
-pub(crate) fn take_nth(bytes: &mut &[u8], index: usize) -> Option<Decimal> {
-    let mut cursor = ByteCursor::new(&bytes[length(bytes, index)?..]);
-    let amount = take(&mut cursor)?;
-    *bytes = cursor.take(cursor.remaining())?;
-    Some(amount)
+pub fn take_nth(bytes: &mut &[u8], index: usize) -> Option<Decimal> {
+    *bytes = &bytes[length(bytes, index)?..];
+    take(bytes)
 }
 
 /// The amount with this index; 0 if the bytes are damaged.
 #[inline]
-pub(crate) fn nth(mut bytes: &[u8], index: usize) -> Decimal {
+pub fn nth(mut bytes: &[u8], index: usize) -> Decimal {
     take_nth(&mut bytes, index).unwrap_or_default()
 }
 
+/// All amounts, up to the first that is damaged.
 #[inline]
-pub(crate) fn all(bytes: &[u8]) -> impl Iterator<Item = Decimal> {
-    let mut cursor = ByteCursor::new(bytes);
-    std::iter::from_fn(move || take(&mut cursor))
+pub fn all(mut bytes: &[u8]) -> impl Iterator<Item = Decimal> {
+    std::iter::from_fn(move || take(&mut bytes))
 }
 
 #[cfg(test)]
