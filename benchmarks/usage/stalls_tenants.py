@@ -290,6 +290,7 @@ def reading_reads(tenant: Tenant) -> Iterator[Request]:
     for route in "GET /items/{tenant}/meters", "GET /tenant/meters":
         yield request(route, tenant=TENANT)
     yield request("GET /items/{tenant}/readings", tenant=TENANT, limit=PAGE_MAX)
+    yield request("GET /readings", limit=PAGE_MAX)
     yield request("GET /tenant/readings", "filters", tenant=TENANT, limit=PAGE_MAX, where=tenant.where, order="desc")
     yield request("GET /tenant/readings", "meters", tenant=TENANT, limit=PAGE_MAX, meter=tenant.meters)
     for route in "GET /items/{tenant}/readings/{id}", "GET /tenant/reading":

@@ -9,7 +9,10 @@ use std::path::{Path, PathBuf};
 use headcount_counter::apply;
 use headcount_counter::snapshot::{Part, SnapshotDecoder, SnapshotEncoder};
 use headcount_log::wire::{decode, encode};
-use headcount_model::{Decimal, ItemHash, ListEntry, ListOf, MeterQuestion, Order, TenantItems, TenantName, Version, ReadingBatch};
+use headcount_model::{
+    Decimal, ItemHash, ListEntry, ListOf, MeterQuestion, Order, ReadingBatch, TenantItems,
+    TenantName, Version,
+};
 use headcount_replication::{Batch, BatchId, Epoch};
 use headcount_store::data_dir::{DataDir, ExpectedOwner};
 use headcount_store::disk::{BackupDir, BackupError, DiskOptions, DiskStore, RestoredDir};
@@ -356,7 +359,12 @@ fn the_readings_of_a_snapshot_and_of_a_queued_batch_count_and_get_their_ids_late
     let outranked = Version::new((0, 1 << 42), &mut [("cost", 9.into())], &mut [("d", "x")]);
     let mut repeat = ReadingBatch::new();
     let outranked = outranked.expect("valid");
-    repeat.add(tenant("acme").tenant(), ItemHash::of_id("3"), "3", &outranked);
+    repeat.add(
+        tenant("acme").tenant(),
+        ItemHash::of_id("3"),
+        "3",
+        &outranked,
+    );
     let repeat = Batch::of(id(1), 1, repeat.into());
     assert_eq!(encode(&repeat)[3], 8, "the version of the batch");
     assert_eq!(decode(&encode(&repeat)).expect("decoded"), repeat);

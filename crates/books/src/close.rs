@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -19,16 +20,17 @@ use headcount_model::Aggregate;
 use headcount_model::plural::counted;
 use jiff::Timestamp;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 
 use crate::bill::accounts::{self, Account, Accounts, Balances};
 use crate::checks::omissions::Omissions;
 use crate::checks::{meter_checks, neighbours, unbilled};
+use crate::compare::first_pages::FirstPages;
 use crate::compare::run::{ComparisonOutcome, ComparisonRun, Tenant};
 use crate::compare::survey::{DigestSurvey, Task};
 use crate::error::{At, Error, LOSSES_MAX, NO_BILLED_METER};
 use crate::folder::{self, Closing, Unfinished};
-use crate::format::manifest::ClosingManifest;
+use crate::format::manifest::{ClosingManifest, FolderTenants};
 use crate::names::ClosingNames;
 use crate::reads::{self, MeasureQuestion, PARALLEL_MAX};
 use crate::schedule::expiry;
@@ -330,6 +332,10 @@ async fn close_once(
     let tasks = survey.tasks(balances, &periods.open, options.recheck);
     let indexes = if tasks.is_empty() { &[] } else { &indexes[..] };
     let accounts = Accounts::sort(indexes, |tenant| tasks.contains_key(tenant), &scratch)?;
+    let prefix = match &manifest.tenants {
+        FolderTenants::Prefix(prefix) if tasks.len() > 1 => Some(prefix.clone()),
+        FolderTenants::Prefix(_) | FolderTenants::Tenant(_) => None,
+    };
     let mut collector = Collector {
         is_last_read: manifest.is_final(&periods[periods.open.start].to),
         manifest,
@@ -344,6 +350,7 @@ async fn close_once(
     let run = ComparisonRun {
         service: service.clone(),
         runtime: Handle::current(),
+        prefix,
         periods,
         closings: Arc::clone(closings),
         scratch,
@@ -367,7 +374,12 @@ async fn close_tenants(
     collector.report_progress();
     let permits = &Semaphore::new(PARALLEL_MAX);
     let tasks = stream::iter(tasks).take_while(|_| ready(!run.is_stopped.load(Ordering::Relaxed)));
-    let outcomes = tasks.map(|(name, task)| {
+    let first_pages = &Mutex::new(FirstPages::default());
+    let tasks = tasks.then(async |(name, task)| {
+        let first_page = first_pages.lock().await.take(&run, &name, &task).await;
+        (name, task, first_page)
+    });
+    let outcomes = tasks.map(|(name, task, first_page)| {
         let run = Arc::clone(&run);
         let account = accounts.take(&name);
         async move {
@@ -380,13 +392,14 @@ async fn close_tenants(
                     name: &name,
                     task: &task,
                     account: &account,
+                    first_page: first_page.into(),
                 };
                 tenant.close().map(|outcome| (name, outcome))
             })
             .await
         }
     });
-    let mut outcomes = outcomes.buffered(AHEAD_MAX);
+    let mut outcomes = pin!(outcomes.buffered(AHEAD_MAX));
     let mut result = Ok(());
     while let Some(closed) = outcomes.next().await {
         result =

@@ -205,18 +205,23 @@ pub(crate) async fn has(
     Ok(false)
 }
 
-pub(crate) async fn page(
-    service: &ServiceClient,
-    tenant: &str,
-    meters: &BTreeSet<&str>,
-    [from, to]: [&str; 2],
-    cursor: Option<&str>,
-) -> Result<ReadingsPage, Error> {
+/// The parameters of a list of these meters between two instants.
+pub(crate) fn list_params(meters: &BTreeSet<&str>, [from, to]: [&str; 2]) -> ReadingsParams {
     let params = ReadingsParams::default()
         .start(from)
         .to(to)
         .consistency(STRONG);
-    let params = meters.iter().copied().fold(params, ReadingsParams::meter);
+    meters.iter().copied().fold(params, ReadingsParams::meter)
+}
+
+pub(crate) async fn page(
+    service: &ServiceClient,
+    tenant: &str,
+    meters: &BTreeSet<&str>,
+    span: [&str; 2],
+    cursor: Option<&str>,
+) -> Result<ReadingsPage, Error> {
+    let params = list_params(meters, span);
     let read = || service.api.readings_page_with(tenant, &params, cursor);
     let page = service.retried(read).await?;
     page.exact.then_some(page).ok_or(Error::NotExact)

@@ -3,6 +3,7 @@
 //! Invariant: the cursor advances only past a page that was returned, so a failed call can be
 //! repeated.
 
+use crate::reading_list::AllReadingsPage;
 use crate::{MeterPage, ReadingsPage, TenantsPage, UsagePage};
 
 /// A page of a list.
@@ -29,6 +30,16 @@ macro_rules! pages {
 }
 
 pages!(MeterPage, ReadingsPage, TenantsPage, UsagePage);
+
+impl Page for AllReadingsPage {
+    fn next_cursor(&self) -> Option<&str> {
+        self.common.next_cursor()
+    }
+
+    fn is_exact(&self) -> bool {
+        self.common.exact
+    }
+}
 
 /// Which page comes next.
 #[derive(Debug, Default)]

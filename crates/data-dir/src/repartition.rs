@@ -23,7 +23,10 @@ use crate::partition_dirs::{
 use crate::repair::{refuse_finer, verify};
 use crate::stores::{open_local, open_reader, options};
 use crate::system::{new_epoch, raise_files_limit};
-use headcount_model::{ErasedTenants, Horizon, KEYS_FILE, Partition, Partitioning, TenantItems, GroupedItems, ReadingBatch};
+use headcount_model::{
+    ErasedTenants, GroupedItems, Horizon, KEYS_FILE, Partition, Partitioning, ReadingBatch,
+    TenantItems,
+};
 use headcount_replication::{BatchId, Origin};
 use headcount_store::data_dir::{Identity, LOCAL_COUNTER, ReadOnlyDir};
 use headcount_store::disk::{DiskReader, DiskStore};

@@ -417,9 +417,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use headcount_model::{
-        GroupName, Horizon, Partitioning, Quarter, TenantName, Version,
-    };
+    use headcount_model::{GroupName, Horizon, Partitioning, Quarter, TenantName, Version};
     use headcount_replication::{COMPLETED_PER_RECORD_MAX, SEQUENCE_MAX};
 
     /// Valid sequences, including the extremes.
@@ -465,27 +463,34 @@ mod tests {
         });
         let id = (any::<u128>(), sequences());
         let items = prop::collection::vec(items, 0..6);
-        (id, any::<u64>(), items, prop::option::weighted(0.3, readings())).prop_map(
-            |((epoch, sequence), accepted_at_ms, items, readings)| {
+        (
+            id,
+            any::<u64>(),
+            items,
+            prop::option::weighted(0.3, readings()),
+        )
+            .prop_map(|((epoch, sequence), accepted_at_ms, items, readings)| {
                 let id = BatchId {
                     epoch: Epoch(epoch),
                     sequence,
                 };
                 let items = GroupedItems::from(items).with_readings(readings.unwrap_or_default());
                 Batch::of(id, accepted_at_ms, items)
-            },
-        )
+            })
     }
 
     /// The first version that has all kinds of these items.
     fn first_version(items: &GroupedItems) -> u8 {
-        let versions = items.groups().iter().map(|group| match group.tenant.kind() {
-            GroupKind::Horizon => 7,
-            GroupKind::Mark | GroupKind::Voids => 4,
-            GroupKind::ReadingIds => 5,
-            GroupKind::Sightings => 3,
-            GroupKind::Ids => 1,
-        });
+        let versions = items
+            .groups()
+            .iter()
+            .map(|group| match group.tenant.kind() {
+                GroupKind::Horizon => 7,
+                GroupKind::Mark | GroupKind::Voids => 4,
+                GroupKind::ReadingIds => 5,
+                GroupKind::Sightings => 3,
+                GroupKind::Ids => 1,
+            });
         (versions.chain(items.readings().iter().map(|_| 8)).max()).unwrap_or(1)
     }
 

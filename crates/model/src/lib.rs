@@ -34,6 +34,7 @@ pub use reading::distinct::*;
 pub use reading::draft::*;
 pub use reading::group_cells::*;
 pub use reading::list::*;
+pub use reading::lists::*;
 pub use reading::marks::*;
 pub use reading::meters::*;
 pub use reading::misses::*;

@@ -28,7 +28,10 @@ use crate::posted::posted_readings;
 use crate::zoned::without_zone;
 use crate::{FieldNames, Items, Mapping, Reason};
 use headcount_calendar::parse_time_us;
-use headcount_model::{CheckedTenant, DIMENSIONS_MAX, REVISION_MAX, ReadingError, ReadingBatchBuilder, VALUES_MAX, VersionDraft, normalize_marks, Decimal, GroupedItems};
+use headcount_model::{
+    CheckedTenant, DIMENSIONS_MAX, Decimal, GroupedItems, REVISION_MAX, ReadingBatchBuilder,
+    ReadingError, VALUES_MAX, VersionDraft, normalize_marks,
+};
 
 /// The greatest [weight](ReadingBatchBuilder::weight) of the readings of a body.
 const WEIGHT_MAX: usize = 48 << 20;

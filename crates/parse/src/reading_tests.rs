@@ -27,7 +27,12 @@ fn parsed(mapping: &Mapping, encoding: Encoding, body: &str) -> Result<Items, Pa
 /// The text of the only version, or the pointer and the detail of the first error.
 fn shown(parsed: Result<Items, ParseError>) -> String {
     match parsed {
-        Ok(items) => items.tenants.readings().get(0).1.version()
+        Ok(items) => items
+            .tenants
+            .readings()
+            .get(0)
+            .1
+            .version()
             .as_str()
             .to_owned(),
         Err(ParseError::Invalid(errors)) => format!("{} {}", errors[0].pointer, errors[0].detail),
@@ -193,7 +198,10 @@ fn a_cloud_event_is_the_same_reading_in_every_mode() {
         .concat();
     let event = format!(r#"{{{members}"value":1,"data":{data}}}"#);
     let items = parsed(&mapping, Encoding::CloudEvent, &event).expect("valid");
-    assert_eq!(items.tenants.readings().get(0).1.hash, ItemHash::of_id("api 1"));
+    assert_eq!(
+        items.tenants.readings().get(0).1.hash,
+        ItemHash::of_id("api 1")
+    );
     assert_eq!(
         shown(Ok(items.clone())),
         "tokens/tier,type/\u{1}2\u{4}chat/3,1746100800500,8"

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Acceptance, Completes};
 use headcount_model::{
-    GroupedItems, ITEM_HASH_BYTES, ItemHash, ItemHashes, NewBits, Partition, PostShares, SolePartition,
-    TenantItems,
+    GroupedItems, ITEM_HASH_BYTES, ItemHash, ItemHashes, NewBits, Partition, PostShares,
+    SolePartition, TenantItems,
 };
 
 /// Identifies one incarnation of a coordinator: a random 128-bit id, drawn at every start.

@@ -39,7 +39,10 @@ use std::sync::Arc;
 
 use parking_lot::RwLockReadGuard;
 
-use headcount_model::{AskedItems, FoundItems, GroupName, Growth, ItemHash, MeterAnswer, MeterQuestion, NewBits, PurgeProgress, TenantItems, TenantName, TenantRange, Miss, ReadingBatch};
+use headcount_model::{
+    AskedItems, FoundItems, GroupName, Growth, ItemHash, MeterAnswer, MeterQuestion, Miss, NewBits,
+    PurgeProgress, ReadingBatch, TenantItems, TenantName, TenantRange,
+};
 use headcount_replication::{BatchId, BatchVerdict, KeptGeneration, Position};
 
 /// Disk space and memory that a store uses.

@@ -14,7 +14,11 @@ use std::time::Instant;
 use hashbrown::HashSet;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-use headcount_model::{AskedItems, FoundItems, GroupName, Growth, Horizon, ItemHash, MeterAnswer, MeterQuestion, NewBits, PurgeProgress, TenantItems, TenantName, TenantRange, Usage, UsageKind, UsageMeasure, ReadingBatch};
+use headcount_model::{
+    AskedItems, FoundItems, GroupName, Growth, Horizon, ItemHash, MeterAnswer, MeterQuestion,
+    NewBits, PurgeProgress, ReadingBatch, TenantItems, TenantName, TenantRange, Usage, UsageKind,
+    UsageMeasure,
+};
 use headcount_replication::{BatchId, BatchVerdict, KeptGeneration, Position};
 
 use crate::disk::chunk::record::{ReadingRecord, RecordChange};
@@ -28,8 +32,8 @@ use crate::state::key_totals::KeyTotals;
 use crate::state::tenants::{TenantTable, TenantsCopy};
 use crate::usage::{MayContinue, Scan, UsageOf};
 use crate::{
-    AllCounts, CommittedState, InsertedReadings, KEY_BYTES, Key, PendingRead, Snapshot, Store, StoreError,
-    StoreReader, StoreStats, StoredCount, WriteBatch,
+    AllCounts, CommittedState, InsertedReadings, KEY_BYTES, Key, PendingRead, Snapshot, Store,
+    StoreError, StoreReader, StoreStats, StoredCount, WriteBatch,
 };
 
 /// Maximum number of items of a tenant that a snapshot returns at once.
@@ -323,7 +327,8 @@ impl Store for MemoryStore {
                 continue;
             }
             let id = (tenant.into(), row.hash);
-            let mut record = (self.shared.items.read().readings.get(&id).cloned()).unwrap_or_default();
+            let mut record =
+                (self.shared.items.read().readings.get(&id).cloned()).unwrap_or_default();
             for (owner, staged) in self.staged.readings.iter() {
                 if (owner.as_str(), staged.hash) == (tenant.as_str(), row.hash) {
                     record.accept(&staged.version(), staged.id, horizon);

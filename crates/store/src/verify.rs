@@ -6,7 +6,10 @@
 
 use crate::util::hash::{STORED_SEEDS, fold, name_hash};
 use crate::{GroupCount, Snapshot, StoreError, StoreReader};
-use headcount_model::{GroupKind, GroupName, Horizon, Partition, Partitioning, TenantItems, ReadingBatch, ItemHash, reading_name};
+use headcount_model::{
+    GroupKind, GroupName, Horizon, ItemHash, Partition, Partitioning, ReadingBatch, TenantItems,
+    reading_name,
+};
 
 /// A tenant with a stored count that is not the number of its stored items.
 #[derive(Debug, Clone, PartialEq, Eq)]

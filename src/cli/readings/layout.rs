@@ -44,12 +44,18 @@ impl ReadingsLayout {
         self.listed
     }
 
-    /// The text of a page. The head waits for the first reading, so that a failure leaves nothing
-    /// that looks like an empty list.
-    pub(super) fn page(&mut self, page: &ReadingsPage) -> Result<&str, ClientError> {
+    /// The text of some pages.
+    pub(super) fn pages(&mut self, pages: &[ReadingsPage]) -> Result<&str, ClientError> {
         self.text.clear();
+        pages.iter().try_for_each(|page| self.add(page))?;
+        Ok(&self.text)
+    }
+
+    /// The head waits for the first reading, so that a failure leaves nothing that looks like an
+    /// empty list.
+    fn add(&mut self, page: &ReadingsPage) -> Result<(), ClientError> {
         if page.json().len() == 0 {
-            return Ok("");
+            return Ok(());
         } else if self.listed == 0 {
             self.text += self.head();
         }
@@ -59,7 +65,7 @@ impl ReadingsLayout {
             ReadingsFormat::Table => self.table(&page.tenant, &page.readings()?),
         }
         self.listed += page.json().len() as u64;
-        Ok(&self.text)
+        Ok(())
     }
 
     /// The footer of a complete list.

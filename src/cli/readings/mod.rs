@@ -9,7 +9,7 @@ mod pages;
 
 use std::io::IsTerminal;
 
-use headcount_client::command::ServiceClient;
+use headcount_client::command::{AllReadingsList, ReadingList, ServiceClient};
 use headcount_client::{ClientError, ReadingsPage};
 use headcount_model::plural::{counted, counted_as};
 use indicatif::{HumanCount, ProgressBar};
@@ -96,31 +96,41 @@ impl<'a> List<'a> {
 
     /// Prints all pages. Returns whether they were written.
     async fn print(&mut self) -> Result<bool, ClientError> {
+        let params = self.args.params();
         if let Some(tenant) = &self.args.tenant {
-            return self.print_tenants(vec![tenant.as_str().to_owned()]).await;
+            let tenant = tenant.as_str().to_owned();
+            let mut pages = ReadAhead::new(&self.service, ReadingList { tenant, params });
+            while let Some(page) = pages.next().await? {
+                self.note(&page);
+                if !self.print_pages(&[page])? {
+                    return Ok(false);
+                }
+            }
+            return Ok(true);
         }
-        let service = self.service.clone();
-        let mut pages = self.args.list.tenants(&service);
+        let prefix = self.args.list.prefix.clone().unwrap_or_default();
+        let mut pages = ReadAhead::new(&self.service, AllReadingsList { prefix, params });
         while let Some(page) = pages.next().await? {
-            self.listing.add_page(page.exact, &page.missing_partitions);
-            let tenants = page.tenants.into_iter().map(|row| row.tenant);
-            if !self.print_tenants(tenants.collect()).await? {
+            self.note(&page.common);
+            let whole = page.tenants.iter().filter(|it| it.next_cursor.is_none());
+            self.tenants += whole.count() as u64;
+            let tenants = counted(HumanCount(self.tenants), "tenant");
+            self.progress.set_message(format!("{tenants}, "));
+            if !self.print_pages(&page.tenants)? {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    async fn print_tenants(&mut self, tenants: Vec<String>) -> Result<bool, ClientError> {
-        let mut pages = ReadAhead::new(&self.service, self.args.params(), tenants);
-        while let Some(page) = pages.next().await? {
-            self.note(&page);
-            if !print(self.layout.page(&page)?) {
-                return Ok(false);
-            }
-            self.progress.set_position(self.layout.listed());
-        }
-        Ok(true)
+    /// Prints the pages of one answer with one write. Returns whether they were written.
+    fn print_pages(&mut self, pages: &[ReadingsPage]) -> Result<bool, ClientError> {
+        let entries = pages.iter().flat_map(ReadingsPage::json);
+        let without_id = entries.filter(|entry| entry.starts_with("{\"id\":null"));
+        self.without_id += without_id.count() as u64;
+        let is_written = print(self.layout.pages(pages)?);
+        self.progress.set_position(self.layout.listed());
+        Ok(is_written)
     }
 
     fn note(&mut self, page: &ReadingsPage) {
@@ -128,20 +138,11 @@ impl<'a> List<'a> {
         self.is_erased |= page.erased;
         let horizon = page.expired_before.as_ref().and_then(|at| at.parse().ok());
         self.horizon = self.horizon.max(horizon);
-        let without_id = page
-            .json()
-            .filter(|entry| entry.starts_with("{\"id\":null"));
-        self.without_id += without_id.count() as u64;
         // Warnings concern the period, so every page repeats them.
         if !std::mem::replace(&mut self.is_warned, true) {
             for warning in &page.warnings {
                 self.progress.suspend(|| warn(warning, self.args.json));
             }
-        }
-        if page.next_cursor.is_none() && self.args.tenant.is_none() {
-            self.tenants += 1;
-            let tenants = counted(HumanCount(self.tenants), "tenant");
-            self.progress.set_message(format!("{tenants}, "));
         }
     }
 

@@ -3,7 +3,7 @@
 
 #![cfg_attr(not(test), no_main)]
 
-use headcount_model::{Decimal, EntryKey, Order, PageEnd, PostKind, Version, ReadingBatch};
+use headcount_model::{Decimal, EntryKey, Order, PageEnd, PostKind, ReadingBatch, Version};
 use headcount_parse::{BodyFormat, BodySpec, Encoding, Invalid, Mapping, parse, structured};
 
 /// Maximum number of readings in a body; small, so that inputs reach the limit.

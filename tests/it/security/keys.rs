@@ -49,7 +49,7 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
 
 /// What each route answers without a key, and with the keys of [`make_keys`]: `.` is a success, `k`
 /// is 401, `s` is 403.
-const ANSWERS: [(&str, &str, &str); 62] = [
+const ANSWERS: [(&str, &str, &str); 63] = [
     ("POST", "/voids/look-up", "kkkks.s..s"),
     ("POST", "/readings/voids/look-up", "kkkks.s..s"),
     ("POST", "/items", "kkkk.ss..s"),
@@ -79,6 +79,7 @@ const ANSWERS: [(&str, &str, &str); 62] = [
     ("GET", "/meters/m?from=2025-05-01", "kkkks.s..."),
     ("GET", "/meters/m/total?from=2025-05-01", "kkkks.s..."),
     ("GET", "/meters", "kkkks.s..."),
+    ("GET", "/readings", "kkkks.s..."),
     ("GET", "/readings/by-id?tenant=eu-1&id=5", "kkkks.s..s"),
     ("GET", "/tenant/meters?tenant=eu-1", "kkkks.s..s"),
     (

@@ -108,6 +108,14 @@ impl<'a> Attempt<'a> {
     ) -> Result<ReadingsPage, Halt> {
         self.stop_if_asked()?;
         let Tenant { run, name, .. } = self.tenant;
+        let newest = run.periods.newest();
+        let is_first = (period, cursor) == (newest, None);
+        if is_first
+            && span == run.periods.span(&(newest..newest + 1))
+            && let Some(page) = self.tenant.first_page.take()
+        {
+            return Ok(page);
+        }
         let meters = run.periods[period].meter_names();
         let page = run
             .runtime

@@ -7,6 +7,7 @@ mod acceptance;
 mod attempt;
 mod booked_lines;
 mod complete_path;
+pub(crate) mod first_pages;
 pub(crate) mod run;
 mod search;
 mod short_path;

@@ -2,10 +2,12 @@
 //!
 //! Invariant: the tenants of a run share nothing that changes, except the flag that stops them.
 
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use headcount_client::ReadingsPage;
 use headcount_client::command::ServiceClient;
 use headcount_model::{Aggregate, Digest};
 use tokio::runtime::Handle;
@@ -23,6 +25,8 @@ use crate::schedule::periods::Periods;
 pub(crate) struct ComparisonRun {
     pub service: ServiceClient,
     pub runtime: Handle,
+    /// The prefix of the tenants, if several are to be closed.
+    pub prefix: Option<String>,
     pub periods: Periods,
     pub closings: Arc<[Closing]>,
     pub scratch: PathBuf,
@@ -67,6 +71,8 @@ pub(crate) struct Tenant<'a> {
     pub name: &'a str,
     pub task: &'a Task,
     pub account: &'a Account,
+    /// The [first page](super::first_pages) of its newest period, for the first attempt.
+    pub first_page: Cell<Option<ReadingsPage>>,
 }
 
 impl Tenant<'_> {

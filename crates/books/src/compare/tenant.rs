@@ -41,6 +41,7 @@ impl Tenant<'_> {
             attempts_left -= 1;
             let is_last = attempts_left == 0;
             let (draft, findings) = self.draft(&listed, is_last)?;
+            self.first_page.set(None);
             let (drafted, by_period) = self.digests_with(&draft);
             let mut source = DigestSource::ServiceBeforeList;
             let verdict = loop {

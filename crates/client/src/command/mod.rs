@@ -8,6 +8,7 @@ mod service;
 mod words;
 
 pub use crate::paging::Page;
-pub use pages::{ListPages, MeterList, PageSize, PagedList, ReadingList};
+pub use crate::reading_list::AllReadingsPage;
+pub use pages::{AllReadingsList, ListPages, MeterList, PageSize, PagedList, ReadingList};
 pub use service::{Retry, RetryLimits, ServiceClient};
 pub use words::{first_names, remedy};

@@ -11,6 +11,7 @@ use crate::{
 
 use super::service::{INEXACT_STATUS, ServiceClient};
 use crate::paging::{NextPage, Page};
+use crate::reading_list::AllReadingsPage;
 
 /// The factor by which a page shrinks after a failure.
 const PAGE_DIVISOR: usize = 10;
@@ -26,7 +27,7 @@ pub trait PagedList {
         api: &PublicClient,
         cursor: Option<&str>,
         limit: usize,
-    ) -> impl Future<Output = Result<Self::Page, ClientError>>;
+    ) -> impl Future<Output = Result<Self::Page, ClientError>> + Send;
 }
 
 /// The `limit` of a list's requests, which shrinks if a page is too much for the service.
@@ -197,5 +198,27 @@ impl PagedList for ReadingList {
     ) -> Result<ReadingsPage, ClientError> {
         let params = self.params.clone().limit(limit);
         api.readings_page_with(&self.tenant, &params, cursor).await
+    }
+}
+
+/// The readings of all tenants with a prefix.
+pub struct AllReadingsList {
+    /// The prefix, which may be empty.
+    pub prefix: String,
+    /// The period and the selection.
+    pub params: ReadingsParams,
+}
+
+impl PagedList for AllReadingsList {
+    type Page = AllReadingsPage;
+
+    async fn read(
+        &self,
+        api: &PublicClient,
+        cursor: Option<&str>,
+        limit: usize,
+    ) -> Result<AllReadingsPage, ClientError> {
+        let params = self.params.clone().limit(limit);
+        (api.all_readings_page(&self.prefix, None, &params, cursor)).await
     }
 }

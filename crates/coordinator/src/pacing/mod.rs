@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::Coordinator;
 use crate::write::batcher::gathered_bytes;
 use backlog::{MilestoneProgress, PostBacklog, Priority, WaitKey};
-use headcount_model::{GroupedItems};
+use headcount_model::GroupedItems;
 use headcount_replication::Sequence;
 use headcount_runtime::supervisor::{Ended, Task};
 use headcount_telemetry as telemetry;

@@ -64,7 +64,8 @@ impl PartitionedCoordinator {
             let part = parts.next().unwrap_or_default();
             let is_last = parts.len() == 0;
             let appended = if let Some(pacer) = pacer {
-                let mut paced = pacer.paced_bytes(part.iter().map(|it| gathered_bytes(&it.items)).sum());
+                let mut paced =
+                    pacer.paced_bytes(part.iter().map(|it| gathered_bytes(&it.items)).sum());
                 // After any part but the last, even a wait for the answer holds the post's memory.
                 paced.wait_max = if is_last || may_hold(&part) {
                     paced_until.saturating_duration_since(Instant::now())
@@ -102,7 +103,11 @@ impl PartitionedCoordinator {
             for member in part.inner.members.member_set().iter() {
                 let nothing = ReadRequirement::default();
                 let answer = timeout(SAMPLE_TIMEOUT, query.ask(&*member.replica, &nothing)).await;
-                flushed += answer.into_iter().flatten().map(|it| it.value.flushed).sum::<usize>();
+                flushed += answer
+                    .into_iter()
+                    .flatten()
+                    .map(|it| it.value.flushed)
+                    .sum::<usize>();
             }
         }
         // A filter errs now and then, and that must not cut a post of new readings.

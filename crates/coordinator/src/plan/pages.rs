@@ -10,12 +10,15 @@
 //! a last attempt queries only that tenant, one partition at a time. A store that has the only
 //! partition sends one tenant's counts instead of its values, so the small attempt suffices.
 
+use std::ops::Range;
+
 use super::planner::{PlanError, Planner, Reserved, UNRESERVED_BYTES_MAX};
 use crate::read::shares::{MemoryPermit, PermitLane, SHARE_BYTES_MAX};
 use crate::{ReadError, ReadOptions};
 use headcount_model::{
     BucketAggregate, DIMENSION_BYTES_MAX, DISTINCT_PAIRS_SMALL, DistinctOf, Horizon, ListOf,
-    MeterAnswer, MeterPageQuery, MeterQuestion, PageEnd, TenantName, TenantSpan, VERSION_BYTES_MAX,
+    ListsOf, MeterAnswer, MeterPageQuery, MeterQuestion, PageEnd, TenantName, TenantSpan,
+    VERSION_BYTES_MAX,
 };
 use headcount_rpc::sizes::is_long;
 use headcount_runtime::workers::off_workers_if;
@@ -164,12 +167,48 @@ impl Planner<'_> {
         options: ReadOptions,
     ) -> Result<Reserved<MeterAnswer>, ReadError> {
         let each = asked.for_each_of(self.partitions());
-        let texts = each.bytes_max.min(each.limit * VERSION_BYTES_MAX);
-        let bytes = (texts + each.limit * ROW_BYTES) * self.partitions() * FURTHER_COPIES;
+        let bytes = self.list_bytes(&each);
         let question = MeterQuestion::List(Box::new(each));
         let mut held = self.read_reserving(question, bytes, options).await?;
         held.read.value.list.truncate(asked.limit);
         Ok(held)
+    }
+
+    /// The memory for the answers to `each`, which every partition gets.
+    fn list_bytes(self, each: &ListOf) -> usize {
+        let texts = each.bytes_max.min(each.limit * VERSION_BYTES_MAX);
+        (texts + each.limit * ROW_BYTES) * self.partitions() * FURTHER_COPIES
+    }
+
+    /// Reads a page of many tenants' lists. Unless the period `has_start`, it begins at the
+    /// horizon, as in [`Self::list_from_horizon`].
+    ///
+    /// # Errors
+    /// If a query fails.
+    pub async fn lists(
+        self,
+        asked: &ListsOf,
+        has_start: bool,
+        options: ReadOptions,
+    ) -> Result<(Reserved<MeterAnswer>, Horizon), ReadError> {
+        let ListOf { limit, order, .. } = asked.list;
+        let mut times_ms = asked.list.times_ms.clone();
+        let mut held = loop {
+            let list = ListOf {
+                times_ms: times_ms.clone(),
+                ..asked.list.for_each_of(self.partitions())
+            };
+            let bytes = self.list_bytes(&list);
+            let tenants = asked.tenants.clone();
+            let question = MeterQuestion::Lists(Box::new(ListsOf { tenants, list }));
+            match self.read_reserving(question, bytes, options.clone()).await {
+                Err(error) if !has_start => times_ms = from_horizon(error, &times_ms)?,
+                page => break page?,
+            }
+        };
+        held.read.value.lists.truncate(limit, order);
+        let start_ms = if has_start { 0 } else { times_ms.start };
+        Ok((held, Horizon::at_ms(start_ms)))
     }
 
     /// Reads a page of a list that begins at the horizon, and also returns that horizon. Only
@@ -185,10 +224,8 @@ impl Planner<'_> {
         let mut asked = asked.clone();
         loop {
             match self.list(&asked, options.clone()).await {
-                Err(ReadError::Expired(horizon)) if horizon.ms() > asked.times_ms.start => {
-                    asked.times_ms = horizon.ms()..horizon.ms().max(asked.times_ms.end);
-                }
-                page => return Ok((page?, Horizon::at_ms(asked.times_ms.start))),
+                Err(error) => asked.times_ms = from_horizon(error, &asked.times_ms)?,
+                Ok(page) => return Ok((page, Horizon::at_ms(asked.times_ms.start))),
             }
         }
     }
@@ -205,6 +242,16 @@ impl Planner<'_> {
         let bytes = rows * group * FURTHER_COPIES;
         self.reserve(&query, PermitLane::FoldMemory, bytes, options)
             .await
+    }
+}
+
+/// The part of `times_ms` that has not expired, if `error` is about the other part.
+fn from_horizon(error: ReadError, times_ms: &Range<u64>) -> Result<Range<u64>, ReadError> {
+    match error {
+        ReadError::Expired(horizon) if horizon.ms() > times_ms.start => {
+            Ok(horizon.ms()..horizon.ms().max(times_ms.end))
+        }
+        other => Err(other),
     }
 }
 

@@ -81,7 +81,7 @@ fn lane_of(question: &MeterQuestion) -> PermitLane {
     };
     match question {
         MeterQuestion::Totals(_) => PermitLane::Turns,
-        MeterQuestion::List(_) => PermitLane::Scans,
+        MeterQuestion::List(_) | MeterQuestion::Lists(_) => PermitLane::Scans,
         _ if question.page().is_some_and(scans) => PermitLane::Scans,
         _ => PermitLane::Totals,
     }

@@ -12,7 +12,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::backend::Backend;
 use super::turn::SpendError;
-use headcount_model::{Horizon, ListEntry, ListOf, MeterAnswer, MeterQuestion, Order, Quarter, RESERVED_DIMENSION, RESERVING_TENANTS_MAX, TenantName, TenantSpan, ReadingBatch};
+use headcount_model::{
+    Horizon, ListEntry, ListOf, MeterAnswer, MeterQuestion, Order, Quarter, RESERVED_DIMENSION,
+    RESERVING_TENANTS_MAX, ReadingBatch, TenantName, TenantSpan,
+};
 use headcount_runtime::clock::now_ms;
 
 /// The shortest time between two sweeps.

@@ -86,7 +86,11 @@ pub(super) fn decide(mut state: TurnState, spends: &[&Spend]) -> (Vec<Decision>,
     for spend in spends {
         let decision = state.decide(spend);
         if let SpendVerdict::Admitted | SpendVerdict::Repeat = decision.verdict {
-            let id = if spend.keeps_id { spend.id.as_str() } else { "" };
+            let id = if spend.keeps_id {
+                spend.id.as_str()
+            } else {
+                ""
+            };
             for (_, version) in state.counting(spend) {
                 if appended.insert((spend.hash, id, version.clone())) {
                     items.add(spend.tenant.tenant(), spend.hash, id, version);

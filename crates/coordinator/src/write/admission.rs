@@ -16,7 +16,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::WriteError;
-use headcount_model::{ITEM_HASH_BYTES, TenantItems, GroupedItems};
+use headcount_model::{GroupedItems, ITEM_HASH_BYTES, TenantItems};
 
 /// How many times as much as stays free of a limit one sender may hold.
 const HELD_PER_FREE: usize = 7;

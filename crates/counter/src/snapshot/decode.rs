@@ -11,7 +11,9 @@ use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
     POSITION_BYTES_MAX, PREAMBLE_BYTES, Part, RANGES_MAX, SnapshotError, VERSION_RESERVATIONS,
 };
-use headcount_model::{FieldReader, ItemHash, ReadingBatch, SolePartition, group_named, is_reading_name};
+use headcount_model::{
+    FieldReader, ItemHash, ReadingBatch, SolePartition, group_named, is_reading_name,
+};
 use headcount_replication::{Epoch, EpochPosition, Position, Sequence, Sequences};
 
 /// Decodes the bytes of a snapshot, pushed in pieces of any size, into its parts.

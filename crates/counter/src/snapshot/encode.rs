@@ -24,7 +24,10 @@ const RANGE_BYTES: usize = 16;
 /// The name of a group or of a reading, with its hashes.
 type Named = (String, ItemHashes);
 
-fn named(items: AllItems, readings: AllReadings) -> impl Iterator<Item = Result<Named, StoreError>> {
+fn named(
+    items: AllItems,
+    readings: AllReadings,
+) -> impl Iterator<Item = Result<Named, StoreError>> {
     let keys = items.map(|read| read.map(|it| (it.tenant.as_str().to_owned(), it.hashes)));
     keys.chain(readings.flat_map(|read| match read {
         Ok(some) => Vec::from_iter(

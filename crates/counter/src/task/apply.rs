@@ -5,8 +5,7 @@
 //! this; the position only saves work and records coverage.
 
 use headcount_model::{
-    GroupKind, MissedReading, NewBits, NewItems, TenantItems, first_kind,
-    item_count,
+    GroupKind, MissedReading, NewBits, NewItems, TenantItems, first_kind, item_count,
 };
 use headcount_replication::{Acceptance, Batch, BatchId, BatchVerdict};
 use headcount_store::{Store, StoreError};

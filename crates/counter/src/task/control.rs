@@ -301,9 +301,9 @@ mod tests {
         world.control.send(Command::Begin).await.expect("it runs");
         let group = GroupName::new("t").expect("valid");
         let keys = Command::Keys(SnapshotKeys {
- groups: vec![(group, vec![ItemHash::of_id("1")])],
- readings: Vec::new(),
-});
+            groups: vec![(group, vec![ItemHash::of_id("1")])],
+            readings: Vec::new(),
+        });
         world.control.send(keys).await.expect("it runs");
         assert_eq!(world.state().await, (0, false));
         world.finish(0).await;

@@ -33,7 +33,7 @@ use utoipa::OpenApi;
 use utoipa_axum::routes;
 
 use self::ids::{cohorts, counts, events, items, tenants, usage, voids};
-use self::metering::{meter_total, meters, reading_list, reading_lookup, readings};
+use self::metering::{meter_total, meters, reading_list, reading_lists, reading_lookup, readings};
 use self::operation::{counters, erasure, expiry, flagged, growth, health, purge};
 use self::void_lookups::{ITEMS_ROUTE, READINGS_ROUTE, look_up_items, look_up_readings};
 use crate::app::App;
@@ -66,6 +66,7 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(read, routes!(reading_lookup::get_reading))
         .described(read, routes!(reading_lookup::get_readings_by_id))
         .described(read, routes!(reading_list::get_readings))
+        .described(read, routes!(reading_lists::get_all_readings))
         .described(read, routes!(meters::get_meters))
         .described(read, routes!(meters::get_meter))
         .described(read, routes!(meters::get_meter_run))

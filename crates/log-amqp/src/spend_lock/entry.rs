@@ -184,7 +184,12 @@ mod tests {
         for number in 0..count {
             let id = format!("{number:0120}");
             let version = Version::new((0, number), &mut [("m", 1.into())], &mut [("d", "x")]);
-            readings.add(tenant.tenant(), ItemHash::of_id(&id), &id, &version.expect("valid"));
+            readings.add(
+                tenant.tenant(),
+                ItemHash::of_id(&id),
+                &id,
+                &version.expect("valid"),
+            );
         }
         readings.into()
     }

@@ -51,7 +51,10 @@ impl<'b> FieldReader<'b> {
             ([], _) => Err(Malformed("tenant without items")),
             ([one], _) => Ok((name, ItemHashes::inline([ItemHash(*one)]))),
             // Collecting into a vector is faster, because its length is known.
-            (many, _) => Ok((name, Vec::from_iter(many.iter().copied().map(ItemHash)).into())),
+            (many, _) => Ok((
+                name,
+                Vec::from_iter(many.iter().copied().map(ItemHash)).into(),
+            )),
         }
     }
 

@@ -80,6 +80,19 @@ pub struct EntryKey {
 }
 
 impl EntryKey {
+    /// A key that precedes every entry in `order`.
+    pub fn before_all(order: Order) -> Self {
+        let (time_ms, byte) = match order {
+            Order::Asc => (0, 0),
+            Order::Desc => (u64::MAX, u8::MAX),
+        };
+        Self {
+            time_ms,
+            hash: ItemHash([byte; _]),
+            meter: None,
+        }
+    }
+
     /// Compares two keys in list order.
     pub fn compare(&self, other: &Self, order: Order) -> Ordering {
         let of_ids = order.of((self.time_ms, self.hash).cmp(&(other.time_ms, other.hash)));

@@ -15,6 +15,7 @@ pub(crate) mod distinct;
 pub(crate) mod draft;
 pub(crate) mod group_cells;
 pub(crate) mod list;
+pub(crate) mod lists;
 pub(crate) mod marks;
 pub(crate) mod meters;
 pub(crate) mod misses;

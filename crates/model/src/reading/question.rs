@@ -3,11 +3,13 @@
 //! Invariant: all versions of an id are in one partition, so the answers of partitions add up.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::list::{EntryPage, ListOf};
+use super::lists::{ListsOf, TenantLists};
 use super::meters::{MeterPageQuery, TenantSpan};
 use super::page::MeterPage;
 use super::totals::TotalsOf;
@@ -34,6 +36,8 @@ pub enum MeterQuestion {
     PageBetween(Box<MeterPageQuery>),
     /// For [`MeterAnswer::list`].
     List(Box<ListOf>),
+    /// For [`MeterAnswer::lists`].
+    Lists(Box<ListsOf>),
     /// For [`MeterAnswer::names`], of all these tenants together.
     NamesIn(Vec<TenantSpan>),
     /// For [`MeterAnswer::by_id`].
@@ -71,6 +75,7 @@ impl MeterQuestion {
             | Self::Totals(_)
             | Self::Flushed(_)
             | Self::Reserving(..)
+            | Self::Lists(_)
             | Self::List(_) => None,
         }
     }
@@ -82,7 +87,10 @@ impl MeterQuestion {
             Self::List(asked) => Some(&asked.tenant),
             Self::Totals(asked) => Some(&asked.tenant),
             Self::Reserving(TenantSpan::One(tenant), _) => Some(tenant),
-            Self::NamesIn(_) | Self::Flushed(_) | Self::Reserving(TenantSpan::Prefix(_), _) => None,
+            Self::NamesIn(_)
+            | Self::Lists(_)
+            | Self::Flushed(_)
+            | Self::Reserving(TenantSpan::Prefix(_), _) => None,
             Self::Page(asked) | Self::PageBetween(asked) => match &asked.tenants[..] {
                 [TenantSpan::One(tenant)] => Some(tenant),
                 _ => None,
@@ -96,6 +104,7 @@ impl MeterQuestion {
             _ if horizon.is_none() => false,
             Self::Page(asked) | Self::PageBetween(asked) => asked.boundaries_ms()[0] < horizon.ms(),
             Self::List(asked) => asked.times_ms.start < horizon.ms(),
+            Self::Lists(asked) => asked.list.times_ms.start < horizon.ms(),
             Self::Names(_)
             | Self::NamesIn(_)
             | Self::Versions(..)
@@ -143,6 +152,9 @@ pub struct MeterAnswer {
     /// A page of a list.
     #[serde(default, skip_serializing_if = "EntryPage::is_blank")]
     pub list: EntryPage,
+    /// A page of many tenants' lists.
+    #[serde(default, skip_serializing_if = "TenantLists::is_blank")]
+    pub lists: TenantLists,
     /// The first tenants that have an estimate with a deadline: all, or [`RESERVING_TENANTS_MAX`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub reserving: BTreeSet<TenantName>,
@@ -159,18 +171,19 @@ impl MeterAnswer {
     /// end.
     pub fn sum(mut answers: Vec<Self>, question: &MeterQuestion) -> Self {
         // Merge all lists at once: pairwise merging would sort the first lists repeatedly.
-        let lists = Vec::from_iter(
-            answers
-                .iter_mut()
-                .map(|answer| std::mem::take(&mut answer.list)),
-        );
+        let taken = answers
+            .iter_mut()
+            .map(|it| (take(&mut it.list), take(&mut it.lists)));
+        let (of_one, of_many) = taken.unzip();
         let add = |mut sum: Self, other| {
             sum.add(other, question);
             sum
         };
         let mut sum = answers.into_iter().reduce(add).unwrap_or_default();
         if let MeterQuestion::List(asked) = question {
-            sum.list = EntryPage::merge(lists, asked.order);
+            sum.list = EntryPage::merge(of_one, asked.order);
+        } else if let MeterQuestion::Lists(asked) = question {
+            sum.lists = TenantLists::merge(of_many, asked.list.order);
         }
         sum
     }
@@ -181,8 +194,11 @@ impl MeterAnswer {
             self.page.add(other.page, asked);
         }
         if let MeterQuestion::List(asked) = question {
-            let both = vec![std::mem::take(&mut self.list), other.list];
+            let both = vec![take(&mut self.list), other.list];
             self.list = EntryPage::merge(both, asked.order);
+        } else if let MeterQuestion::Lists(asked) = question {
+            let both = vec![take(&mut self.lists), other.lists];
+            self.lists = TenantLists::merge(both, asked.list.order);
         }
         if let MeterQuestion::Totals(asked) = question {
             asked.add(&mut self.totals, &other.totals);

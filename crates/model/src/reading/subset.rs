@@ -70,6 +70,10 @@ impl Subset {
     #[inline]
     pub fn has(self, meter: &str, row: &ChunkRow<'_>) -> bool {
         self.is_all()
-            || self.has_entry(meter, (row.revision, row.labels()), amounts::all(row.amounts))
+            || self.has_entry(
+                meter,
+                (row.revision, row.labels()),
+                amounts::all(row.amounts),
+            )
     }
 }

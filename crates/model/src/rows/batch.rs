@@ -266,7 +266,9 @@ pub(crate) mod tests {
         prop::collection::vec(reading, 0..40).prop_map(|readings| {
             let mut batch = ReadingBatch::new();
             for (tenant, id, has_id, rank, values, texts) in readings {
-                let values = values.into_iter().filter_map(|(name, it)| Some((name, it.ok()?)));
+                let values = values
+                    .into_iter()
+                    .filter_map(|(name, it)| Some((name, it.ok()?)));
                 let mut values = Vec::from_iter(values);
                 let version = Version::new(rank, &mut values, &mut Vec::from_iter(texts));
                 let tenant = TenantName::new(&tenant).expect("valid");

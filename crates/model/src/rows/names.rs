@@ -31,7 +31,11 @@ fn parse(name: &str) -> Option<(CheckedTenant<'_>, Version, &str)> {
         Some((version, id)) if version.is_empty() || check_item_id(id).is_err() => return None,
         named => named.unwrap_or((reading, "")),
     };
-    Some((CheckedTenant::new(tenant).ok()?, Version::read(version)?, id))
+    Some((
+        CheckedTenant::new(tenant).ok()?,
+        Version::read(version)?,
+        id,
+    ))
 }
 
 impl ReadingBatch {
@@ -79,7 +83,12 @@ mod tests {
         let (tenant, row) = batch.get(0);
         assert_eq!((row.id, row.revision, row.time_ms), ("42", 1, 5));
         assert_eq!(reading_name(tenant, &row), name);
-        for other in ["\x12acme", "\x12\x01", "\x12acme\x01\x0042", "\x12a\x01m//0,0"] {
+        for other in [
+            "\x12acme",
+            "\x12\x01",
+            "\x12acme\x01\x0042",
+            "\x12a\x01m//0,0",
+        ] {
             assert!(batch.add_named(other, []).is_err(), "{other:?}");
         }
     }

@@ -39,7 +39,12 @@ impl ReadingBatch {
         let mut shapes = 0;
         for (slot, owner) in chunk.slots().iter().zip(&self.owners) {
             let shape = chunk.shape(slot.shape as usize);
-            put_entry(out, *owner, &mut tenants, self.tenant(*owner as usize).as_str());
+            put_entry(
+                out,
+                *owner,
+                &mut tenants,
+                self.tenant(*owner as usize).as_str(),
+            );
             put_entry(out, slot.shape, &mut shapes, shape);
             let id = chunk.id_of(slot);
             put_text(out, id);

@@ -148,6 +148,7 @@ impl Query for MeterQuery {
             | MeterQuestion::Totals(_)
             | MeterQuestion::Reserving(..)
             | MeterQuestion::Flushed(_)
+            | MeterQuestion::Lists(_)
             | MeterQuestion::List(_) => true,
         }
     }
@@ -193,6 +194,7 @@ impl Query for MeterQuery {
                 .chain(&found.page.too_large)
                 .any(is_selected),
             MeterQuestion::List(asked) => !found.list.is_blank() && is_selected(&asked.tenant),
+            MeterQuestion::Lists(_) => found.lists.0.keys().any(is_selected),
             MeterQuestion::ById(tenant, _) => !found.by_id.is_empty() && is_selected(tenant),
             MeterQuestion::Totals(asked) => {
                 let mut totals = found.totals.iter().flatten();
@@ -230,6 +232,7 @@ impl Query for MeterQuery {
             | MeterQuestion::NamesIn(_)
             | MeterQuestion::Reserving(..)
             | MeterQuestion::Flushed(_)
+            | MeterQuestion::Lists(_)
             | MeterQuestion::List(_) => false,
         }
     }

@@ -16,7 +16,11 @@ use crate::state::frames;
 use crate::usage::UsageOf;
 use crate::verify::recount;
 use crate::{Store, StoreError, StoreReader};
-use headcount_model::{Aggregate, DistinctOf, ItemHash, ListOf, MeterPageQuery, MeterQuestion, Order, Partitioning, Period, Quarter, Subset, TenantItems, TenantSpan, UsageKind, UsageMeasure, Version, ReadingBatch};
+use headcount_model::{
+    Aggregate, DistinctOf, ItemHash, ListOf, MeterPageQuery, MeterQuestion, Order, Partitioning,
+    Period, Quarter, ReadingBatch, Subset, TenantItems, TenantSpan, UsageKind, UsageMeasure,
+    Version,
+};
 use headcount_replication::{Generation, KeptGeneration, Position};
 
 /// Names and contents of a store's files.

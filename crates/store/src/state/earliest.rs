@@ -26,11 +26,7 @@ impl Earliest {
         match group.kind() {
             GroupKind::Voids => Some(Self::VOID),
             GroupKind::Sightings => group.quarter().map(Self::at),
-            GroupKind::Ids
-            | GroupKind::Horizon
-            | GroupKind::Mark
-            | GroupKind::ReadingIds
-            => None,
+            GroupKind::Ids | GroupKind::Horizon | GroupKind::Mark | GroupKind::ReadingIds => None,
         }
     }
 

@@ -82,10 +82,7 @@ impl GrowthSample {
                     let group = GroupName::from(name.tenant());
                     self.present.add(&group, count, &mut self.random);
                 }
-                GroupKind::Horizon
-                | GroupKind::Mark
-                | GroupKind::Sightings
-                => {}
+                GroupKind::Horizon | GroupKind::Mark | GroupKind::Sightings => {}
             }
         }
     }

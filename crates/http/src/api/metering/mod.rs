@@ -6,6 +6,7 @@
 pub(crate) mod meter_total;
 pub(crate) mod meters;
 pub(crate) mod reading_list;
+pub(crate) mod reading_lists;
 pub(crate) mod reading_lookup;
 pub(crate) mod readings;
 mod rows;

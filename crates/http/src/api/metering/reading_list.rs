@@ -91,7 +91,7 @@ pub(crate) struct ReadingsAnswer<'a> {
 }
 
 /// Returns the period in Unix milliseconds, with an optional warning.
-fn period(params: &QueryParams) -> Result<(Range<u64>, Option<&'static str>), Problem> {
+pub(super) fn period(params: &QueryParams) -> Result<(Range<u64>, Option<&'static str>), Problem> {
     let from = params.one(known::LIST_FROM)?;
     let to = params.one(known::LIST_TO)?;
     if from.or(to).is_none() {
@@ -102,7 +102,8 @@ fn period(params: &QueryParams) -> Result<(Range<u64>, Option<&'static str>), Pr
     Ok((boundaries[0]..boundaries[1], schedule.warning()))
 }
 
-fn list_of(
+/// The query for the first page.
+pub(super) fn list_of(
     tenant: TenantName,
     times_ms: Range<u64>,
     params: &QueryParams,
@@ -112,7 +113,6 @@ fn list_of(
         Some("desc") => Order::Desc,
         Some(_) => return Err(Problem::invalid_parameter("order must be asc or desc.")),
     };
-    let after = |cursor| EntryKey::of_cursor(cursor, order).ok_or_else(meter_query::wrong_cursor);
     let limit = params.number(known::LIST_LIMIT)?;
     Ok(ListOf {
         tenant,
@@ -120,7 +120,7 @@ fn list_of(
         meters: meter_query::meters(params)?,
         filter: meter_query::filter(params)?,
         order,
-        after: params.one(known::CURSOR)?.map(after).transpose()?,
+        after: None,
         limit: limit.unwrap_or(LIMIT_DEFAULT),
         bytes_max: ENTRIES_BYTES_MAX,
     })
@@ -154,7 +154,11 @@ pub(crate) async fn get_readings(
     let options = params.read_options(app.coordinator.partitioning())?;
     let tenant = grant.tenant(&name)?;
     let (times_ms, warning) = period(&params)?;
-    let asked = list_of(tenant, times_ms, &params)?;
+    let mut asked = list_of(tenant, times_ms, &params)?;
+    if let Some(cursor) = params.one(known::CURSOR)? {
+        let after = EntryKey::of_cursor(cursor, asked.order);
+        asked.after = Some(after.ok_or_else(meter_query::wrong_cursor)?);
+    }
     let planner = app.planner(&grant);
     let (held, expired_before) = if params.one(known::LIST_FROM)?.is_some() {
         let read = |options| planner.list(&asked, options);

@@ -22,7 +22,7 @@ use crate::request::held_tokens::HeldTokens;
 use crate::request::known::{ReadingVoidsParams, ReadingsParams};
 use crate::request::params::{PathParams, QueryParams};
 use crate::response::Whole;
-use headcount_model::{PostKind, GroupedItems};
+use headcount_model::{GroupedItems, PostKind};
 
 /// Adds readings: amounts with a time, for sums by period and dimension.
 ///

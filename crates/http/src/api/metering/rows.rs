@@ -11,7 +11,7 @@ use serde::Serialize;
 use headcount_calendar::UtcTime;
 use headcount_model::{
     Aggregate, BucketAggregate, GroupCells, JsonWriter, ListEntry, MeterPage, MeterPageQuery,
-    TenantName,
+    Order, TenantLists, TenantName,
 };
 
 /// The JSON of a tenant or a group, without its buckets, dimensions and total.
@@ -54,6 +54,22 @@ pub(super) fn with_entries(answer: &impl Serialize, entries: &[ListEntry]) -> By
     let bytes = entries.iter().map(|entry| entry.bytes() + JSON_BYTES).sum();
     with_array(answer, "readings", |json| {
         json.reserve(bytes).each(entries, write_entry);
+    })
+}
+
+/// Serializes `answer` with the lists that have entries as its `tenants`, each a
+/// [`TenantReadings`](super::reading_lists::TenantReadings).
+pub(super) fn with_lists(answer: &impl Serialize, lists: &TenantLists, order: Order) -> Bytes {
+    let listed = lists.0.iter().filter(|(_, page)| !page.entries.is_empty());
+    with_rows(answer, "tenants", listed, |json, (tenant, page)| {
+        json.raw(r#"{"tenant":"#).string(tenant.as_str());
+        json.raw(r#","readings":["#)
+            .each(&page.entries, write_entry);
+        json.raw("]");
+        if let Some(end) = &page.end {
+            json.raw(r#","next_cursor":"#).string(&end.cursor(order));
+        }
+        json.raw("}");
     })
 }
 

@@ -108,6 +108,8 @@ parameters! {
 
     /// Lists only tenants with this prefix.
     PREFIX = Param::new("prefix", String::schema).within(0, TENANT_CHARS_MAX);
+    /// Leaves out the tenants whose names precede this one.
+    FIRST_TENANT = Param::new("first_tenant", TenantText::schema);
     /// Only the meters of tenants with this prefix.
     METERS_PREFIX = PREFIX;
     /// Adds up only the tenants with this prefix.
@@ -283,6 +285,10 @@ lists! {
     ListParams = [
         LIST_FROM, LIST_TO, LIST_TZ, METERS, LIST_WHERE, ORDER, LIST_LIMIT, CURSOR,
         AFTER, CONSISTENCY, TIMEOUT_MS,
+    ];
+    ListsParams = [
+        PREFIX, FIRST_TENANT, LIST_FROM, LIST_TO, LIST_TZ, METERS, LIST_WHERE, ORDER, LIST_LIMIT,
+        CURSOR, AFTER, CONSISTENCY, TIMEOUT_MS,
     ];
     ByIdParams = [TENANT, IDS, LOOKUP_METERS, AFTER, CONSISTENCY, TIMEOUT_MS];
 

@@ -26,12 +26,15 @@
 use std::iter::repeat_n;
 use std::ops::Range;
 
+use super::ChunkKind;
 use super::dimensions::{Column, SplitChunk};
 use super::numbers::{self, Short, length, put_bytes};
 use super::texts::{TextEncoder, Texts};
-use super::{ChunkKind};
-use crate::util::bytes::{ByteCursor};
-use headcount_model::{DIMENSION_BYTES_MAX, STORED_DIMENSIONS_MAX, VERSION_BYTES_MAX, Chunk, Slot, meters_of, names_of, put_varint};
+use crate::util::bytes::ByteCursor;
+use headcount_model::{
+    Chunk, DIMENSION_BYTES_MAX, STORED_DIMENSIONS_MAX, Slot, VERSION_BYTES_MAX, meters_of,
+    names_of, put_varint,
+};
 
 const MARKER: u8 = 0;
 /// A row takes at least one byte, except in summaries without sums. A chunk has fewer such rows.
@@ -274,10 +277,10 @@ mod tests {
     use super::*;
     use crate::disk::chunk::projection::{Projection, WantedColumns};
     use crate::disk::chunk::record::ReadingRecord;
-    use headcount_model::ChunkRow;
     use crate::disk::chunk::rows::ForLookups;
     use crate::disk::chunk::stored_record::StoredRecord;
     use crate::disk::chunk::summary::Field;
+    use headcount_model::ChunkRow;
     use headcount_model::{Decimal, ItemHash, Version};
 
     fn version() -> impl Strategy<Value = Version> {

@@ -9,7 +9,7 @@ use hashbrown::HashMap;
 use smallvec::SmallVec;
 
 use super::numbers::{SHORT_ROWS_MAX, Short};
-use headcount_model::{DIMENSIONS_MAX, texts_in, Chunk, names_of};
+use headcount_model::{Chunk, DIMENSIONS_MAX, names_of, texts_in};
 
 /// For each shape, the columns of its dimensions.
 pub(super) type ColumnsOf = SmallVec<SmallVec<usize, DIMENSIONS_MAX>, 1>;

@@ -27,7 +27,10 @@ use super::summary::{Detail, SummaryRange, put_fields};
 use super::texts::take_compressed;
 use super::{ChunkKind, ID_BYTES_MAX};
 use crate::util::bytes::ByteCursor;
-use headcount_model::{Decimal, Digest, ItemHash, Labels, VERSION_BYTES_MAX, names_in, Chunk, ChunkRow, NO_HASH, amounts};
+use headcount_model::{
+    Chunk, ChunkRow, Decimal, Digest, ItemHash, Labels, NO_HASH, VERSION_BYTES_MAX, amounts,
+    names_in,
+};
 
 const HAS_REVISIONS: u64 = 1;
 const HAS_COUNTS: u64 = 2;
@@ -83,7 +86,11 @@ pub(super) fn decode(bytes: &[u8], kind: ChunkKind, with_ids: bool) -> Option<Ch
 
 /// A row with these labels and default numbers, and the number of its meters.
 fn row_with(labels: &str) -> (ChunkRow<'_>, usize) {
-    let Labels { meters, names, texts } = Labels::of(labels);
+    let Labels {
+        meters,
+        names,
+        texts,
+    } = Labels::of(labels);
     let row = ChunkRow {
         hash: NO_HASH,
         id: "",

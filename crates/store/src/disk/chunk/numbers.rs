@@ -11,8 +11,8 @@ use std::iter::repeat_n;
 
 use smallvec::SmallVec;
 
-use crate::util::bytes::{ByteCursor};
-use headcount_model::{put_varint};
+use crate::util::bytes::ByteCursor;
+use headcount_model::put_varint;
 
 /// A column that needs no allocation if it is short. A small tenant's chunks have a few rows, and
 /// allocating their columns would cost more than decoding them.

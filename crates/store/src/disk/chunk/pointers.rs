@@ -12,8 +12,8 @@ use std::ops::RangeInclusive;
 use super::codec::{Decoder, unit_of};
 use super::numbers::{self, Short, length};
 use super::{ChunkKind, SortKey};
-use crate::util::bytes::{ByteCursor};
-use headcount_model::{ItemHash, Chunk, NO_HASH, put_varint};
+use crate::util::bytes::ByteCursor;
+use headcount_model::{Chunk, ItemHash, NO_HASH, put_varint};
 
 /// The bits that a stored prefix has beyond those that tell its neighbours apart. With them, fewer
 /// than one search in 64 reads a chunk of lines in vain.

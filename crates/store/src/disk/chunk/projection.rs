@@ -8,14 +8,17 @@ use std::ops::Range;
 
 use hashbrown::HashSet;
 
+use super::ChunkKind;
 use super::codec::{Columns, DecodedChunk, Decoder, FixedColumns, decode_dimension, is_legacy};
 use super::dimensions::{Column, Schema};
 use super::numbers::{Short, take_bytes};
 use super::summary::{Detail, Field, SummaryRange};
 use super::texts::Texts;
-use super::{ChunkKind};
 use crate::util::bytes::ByteCursor;
-use headcount_model::{Decimal, EntryHasher, Precedence, Subset, has_mark, texts_in, Chunk, Slot, amounts, meters_of, names_of};
+use headcount_model::{
+    Chunk, Decimal, EntryHasher, Precedence, Slot, Subset, amounts, has_mark, meters_of, names_of,
+    texts_in,
+};
 
 /// The columns that a query needs.
 #[derive(Default)]

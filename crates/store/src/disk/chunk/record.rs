@@ -276,7 +276,11 @@ impl RecordChange {
         let is_first = self.is_first();
         let mut buffer = Vec::new();
         for (entry, count) in &self.effect().lines {
-            let record = if *count < 0 { &self.before } else { &self.after };
+            let record = if *count < 0 {
+                &self.before
+            } else {
+                &self.after
+            };
             take(&ChunkRow {
                 count: *count,
                 is_first,

@@ -13,7 +13,7 @@ use super::texts::Texts;
 use super::{ChunkKind, ID_BYTES_MAX, legacy};
 use crate::util::bytes::ByteCursor;
 use crate::util::search::partition_point;
-use headcount_model::{ItemHash, push_text, Chunk, ChunkRow, NO_HASH, amounts};
+use headcount_model::{Chunk, ChunkRow, ItemHash, NO_HASH, amounts, push_text};
 
 /// The most rows of an id that one memtable or run adds to a record at once, possibly under a lock.
 /// Tests reach wide ids with two rows.

@@ -11,7 +11,7 @@ use std::ops::Range;
 use super::codec::{Encoder, rows_in};
 use super::numbers::{self, length};
 use super::texts::Texts;
-use crate::util::bytes::{ByteCursor};
+use crate::util::bytes::ByteCursor;
 use headcount_model::{TENANT_CHARS_MAX, TenantName, put_varint};
 
 /// The row count at which a shared chunk is full. A read of one tenant decodes the whole chunk.

@@ -19,7 +19,7 @@ use hashbrown::{HashMap, HashSet};
 use super::entries::entries_of;
 use super::record::ReadingRecord;
 use super::rows::{NARROW_ROWS_MAX, Searchable};
-use headcount_model::{Horizon, ItemHash, Version, Chunk, ChunkRow, meters_of};
+use headcount_model::{Chunk, ChunkRow, Horizon, ItemHash, Version, meters_of};
 
 /// Rows of a wide id, which share the chunks that they are in.
 #[derive(Clone)]

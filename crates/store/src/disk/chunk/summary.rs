@@ -22,9 +22,12 @@ use std::collections::BTreeMap;
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 
+use super::ChunkKind;
 use super::dimensions::SplitChunk;
-use super::{ChunkKind};
-use headcount_model::{Decimal, Digest, EntryHasher, has_mark, push_text, texts_in, Chunk, ChunkRow, NO_HASH, amounts, meters_of, names_of};
+use headcount_model::{
+    Chunk, ChunkRow, Decimal, Digest, EntryHasher, NO_HASH, amounts, has_mark, meters_of, names_of,
+    push_text, texts_in,
+};
 
 /// The number of lines from which a summary pays off.
 pub(crate) const RANGE_LINES_MIN: usize = 256;

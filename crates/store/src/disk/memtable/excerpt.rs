@@ -80,7 +80,9 @@ impl Excerpt {
         times: &Range<u64>,
     ) -> impl Iterator<Item = Selection<'e>> + use<'e> {
         let own = self.find(tenant);
-        (own.map(|own| own.lines.within(&self.pages, times.clone()))).into_iter().flatten()
+        (own.map(|own| own.lines.within(&self.pages, times.clone())))
+            .into_iter()
+            .flatten()
     }
 
     /// A tenant's records or lines, in parts that are each sorted. First versions are only lines.

@@ -18,7 +18,8 @@ use crate::disk::chunk::stored_record::StoredRecord;
 use crate::disk::run::section::Section;
 use crate::disk::sorter;
 use headcount_model::{
-    ChunkRow, ErasedTenants, ItemHash, MeterPageQuery, ReadingBatch, TenantName, TenantSpan,
+    ChunkRow, ErasedTenants, ItemHash, LISTED_TENANTS_MAX, ListsOf, MeterPageQuery, ReadingBatch,
+    TenantName, TenantSpan,
 };
 
 /// The memory of a tenant, including its entry in an excerpt but not its name.
@@ -72,7 +73,11 @@ impl TenantWriter<'_> {
         if row.is_first {
             rows.index.insert_first((self.own.number, row.hash), number);
         }
-        (self.own.lines).push((&rows.pages, number), self.name_bytes, &mut rows.shapes_bytes);
+        (self.own.lines).push(
+            (&rows.pages, number),
+            self.name_bytes,
+            &mut rows.shapes_bytes,
+        );
     }
 
     fn push_record(&mut self, row: &ChunkRow<'_>) {
@@ -147,7 +152,12 @@ impl Meters {
         }
         let mut buffer = Vec::new();
         for version in change.new_versions() {
-            writer.push_record(&ChunkRow::new(change.hash, change.id(), version, &mut buffer));
+            writer.push_record(&ChunkRow::new(
+                change.hash,
+                change.id(),
+                version,
+                &mut buffer,
+            ));
         }
     }
 
@@ -218,6 +228,14 @@ impl Meters {
         let spanned = self.within(span, span.start());
         let marked = spanned.filter(|(_, own)| own.lines.has_mark(&self.rows.pages));
         self.excerpt_with(marked.map(lines_of))
+    }
+
+    /// An excerpt of the first tenants that a page of lists may look at.
+    pub(crate) fn excerpt_of_lists(&self, asked: &ListsOf, erased: &ErasedTenants) -> Excerpt {
+        let spans = asked.tenants.iter();
+        let spanned = spans.flat_map(|span| self.within(span, asked.start_in(span)));
+        let shown = spanned.filter(|(tenant, _)| !erased.hides(tenant));
+        self.excerpt_with(shown.take(LISTED_TENANTS_MAX + 1).map(lines_of))
     }
 
     fn within<'m>(

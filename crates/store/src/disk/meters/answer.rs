@@ -219,6 +219,9 @@ impl Begun {
             }
             MeterQuestion::Reserving(..) | MeterQuestion::Flushed(_) => {}
             MeterQuestion::List(asked) => self.memory.push(meters.excerpt_of(&asked.tenant)),
+            MeterQuestion::Lists(asked) => {
+                (self.memory).push(meters.excerpt_of_lists(asked, &self.erased));
+            }
             MeterQuestion::Versions(tenant, hash) => add_record(tenant, hash),
             MeterQuestion::ById(tenant, ids) => ids.iter().for_each(|id| add_record(tenant, id)),
         }
@@ -356,6 +359,9 @@ impl Begun {
                 let tenants = (span, after.as_ref());
                 found.reserving =
                     estimates::reserving_tenants(shapes, tenants, &self.erased, work)?;
+            }
+            MeterQuestion::Lists(asked) => {
+                found.lists = list::pages(asked, &self.erased, runs, &self.memory, work)?;
             }
             MeterQuestion::Flushed(ids) => {
                 let flushed = ids.iter().filter(|(of, hash)| may_have(runs, of, *hash));

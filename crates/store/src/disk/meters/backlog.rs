@@ -19,7 +19,7 @@ use crate::disk::memtable::pages::Selection;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
 use crate::util::threads::on_threads;
-use headcount_model::{TenantName};
+use headcount_model::TenantName;
 
 /// The most pieces that wait. Tests reach all paths.
 const PIECES_MAX: usize = if cfg!(test) { 8 } else { 4_096 };

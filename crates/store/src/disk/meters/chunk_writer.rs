@@ -14,14 +14,14 @@ use smallvec::SmallVec;
 
 use super::pointer_writer::PointerWriter;
 use crate::StoreError;
-use crate::disk::chunk::dimensions::SplitChunk;
 use crate::disk::chunk::codec::Encoder;
+use crate::disk::chunk::dimensions::SplitChunk;
 use crate::disk::chunk::sharers::{SHARED_ROWS_MAX, Sharers};
 use crate::disk::chunk::summary::{RANGE_LINES_MIN, Summary};
 use crate::disk::chunk::{ChunkKind, SortKey, first_versions};
 use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
 use crate::disk::run::writer::RunWriter;
-use headcount_model::{GroupName, ItemHash, Quarter, TenantName, Chunk, ChunkRow, Slot, meters_of};
+use headcount_model::{Chunk, ChunkRow, GroupName, ItemHash, Quarter, Slot, TenantName, meters_of};
 
 /// The row count at which a chunk of records is full. A lookup decodes the whole chunk.
 const RECORDS_MAX: usize = 128;
@@ -202,7 +202,8 @@ impl<'w> ChunkWriter<'w> {
     fn write_shared(&mut self) -> Result<(), StoreError> {
         let kind = self.rows.kind;
         let encoder = &mut self.encoder;
-        let stored = StoredChunk::shared(&self.sharers, kind, &SplitChunk::of(&self.shared), encoder);
+        let stored =
+            StoredChunk::shared(&self.sharers, kind, &SplitChunk::of(&self.shared), encoder);
         self.shared.clear();
         self.sharers.clear();
         stored.map_or(Ok(()), |stored| self.output.push_chunk(&stored))
@@ -217,7 +218,8 @@ impl<'w> ChunkWriter<'w> {
         } else {
             (self.hashes).extend(first_versions(chunk).map(|slot| slot.hash));
             for at in [0, chunk.len() - 1] {
-                self.output.add_time(Quarter::of_ms(chunk.slots()[at].time_ms));
+                self.output
+                    .add_time(Quarter::of_ms(chunk.slots()[at].time_ms));
             }
             self.values = self.values.wrapping_add(values_in(chunk));
         }

@@ -20,7 +20,7 @@ use crate::disk::run::block::number;
 use crate::disk::run::chunk_reader::ChunkReader;
 use crate::disk::run::chunk_rows::Bounds;
 use crate::disk::run::merge_iter::hash_of;
-use headcount_model::{ItemHash, TenantName, ChunkRow};
+use headcount_model::{ChunkRow, ItemHash, TenantName};
 
 /// The decoded chunks that are kept, usually in at most 3 MiB. A retried post has its readings in a
 /// few neighbouring chunks, but looks them up in the order of their hashes.

@@ -1,4 +1,4 @@
-//! Reads a page of a tenant's list of readings by merging its lines (signed entries by time).
+//! Reads a page of one or many tenants' lists of readings by merging their lines (signed entries by time).
 //!
 //! Invariant: a page seeks to the cursor and examines at most [`EXAMINED_MAX`] lines. So its cost
 //! depends only on the lines read, and a selective filter gives a short page. A list of
@@ -20,7 +20,10 @@ use super::work::{ReadStop, Work};
 use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
-use headcount_model::{EntryKey, EntryPage, ListEntry, ListOf, Order, RESERVED_DIMENSION, texts_in, ChunkRow, meters_of, names_of};
+use headcount_model::{
+    ChunkRow, EntryKey, EntryPage, ErasedTenants, LISTED_TENANTS_MAX, ListEntry, ListOf, ListsOf,
+    Order, RESERVED_DIMENSION, TenantLists, TenantName, meters_of, names_of, texts_in,
+};
 
 /// The most lines that a page examines: about a tenth of a second.
 const EXAMINED_MAX: usize = 250_000;
@@ -32,46 +35,116 @@ pub(super) fn page(
     memory: &[Excerpt],
     work: &Work<'_>,
 ) -> Result<EntryPage, ReadStop> {
-    let runs = runs
-        .iter()
-        .filter(|run| run.may_have_lines(&asked.times_ms));
-    let marks = asked.filter.get(RESERVED_DIMENSION);
-    let mut spans = vec![asked.times_ms.clone()];
-    if marks.is_some_and(|allowed| !allowed.contains("")) {
-        spans = marked_times((&asked.tenant, &asked.times_ms), runs.clone(), memory, work)?;
-    }
-    if asked.order == Order::Desc {
-        spans.reverse();
-    }
-    let mut merge = ChunkMerge::new(ChunkKind::Line, runs, memory, BLOCKS_AHEAD);
-    let mut filling = Filling::default();
-    for times in spans.iter().map(|it| intersection(it, &asked.times_ms)) {
-        if !times.is_empty() && filling.page.end.is_none() {
-            filling.add(&mut merge, asked, times, work)?;
+    Filling::new(asked, runs, memory, work).page(asked)
+}
+
+/// Reads the lists of many tenants, until the page is full.
+pub(super) fn pages(
+    asked: &ListsOf,
+    erased: &ErasedTenants,
+    runs: &[Arc<Run>],
+    memory: &[Excerpt],
+    work: &Work<'_>,
+) -> Result<TenantLists, ReadStop> {
+    let mut filling = Filling::new(&asked.list, runs, memory, work);
+    let mut lists = TenantLists::default();
+    let mut own = asked.list.clone();
+    let mut visited = 0;
+    for span in &asked.tenants {
+        let mut next = least_name(asked.start_in(span));
+        while let Some(tenant) = next.filter(|tenant| span.has(tenant.as_str())) {
+            if !erased.hides(&tenant) {
+                own.after = (asked.list.after.clone()).filter(|_| tenant == asked.list.tenant);
+                own.tenant = tenant.clone();
+                let mut page = EntryPage::default();
+                if own.limit == 0 || filling.bytes >= own.bytes_max || visited == LISTED_TENANTS_MAX
+                {
+                    page.end = Some(EntryKey::before_all(own.order));
+                } else {
+                    page = filling.page(&own)?;
+                }
+                visited += 1;
+                own.limit -= page.entries.len();
+                lists
+                    .0
+                    .extend((!page.is_blank()).then(|| (tenant.clone(), page)));
+                if lists.end().is_some() {
+                    return Ok(lists);
+                }
+            }
+            work.count(1)?;
+            next = filling.merge.tenant_after(Some(&tenant))?;
         }
     }
-    Ok(filling.page)
+    Ok(lists)
+}
+
+/// The least name of a tenant from `start` on; `None` if no name begins with `start`.
+fn least_name(start: &str) -> Option<TenantName> {
+    // "." and ".." are no names, but begin some.
+    let longer = || TenantName::new(&format!("{start} ")).ok();
+    TenantName::new(start).ok().or_else(longer)
 }
 
 /// A page that is being read.
-#[derive(Default)]
-struct Filling {
-    page: EntryPage,
+struct Filling<'r> {
+    /// The runs that may have lines in the period.
+    runs: Vec<&'r Arc<Run>>,
+    memory: &'r [Excerpt],
+    merge: ChunkMerge<'r>,
+    work: &'r Work<'r>,
     examined: usize,
     bytes: usize,
     buffer: String,
 }
 
-impl Filling {
+impl<'r> Filling<'r> {
+    fn new(
+        asked: &ListOf,
+        runs: &'r [Arc<Run>],
+        memory: &'r [Excerpt],
+        work: &'r Work<'r>,
+    ) -> Self {
+        let runs = Vec::from_iter((runs.iter()).filter(|run| run.may_have_lines(&asked.times_ms)));
+        Self {
+            merge: ChunkMerge::new(ChunkKind::Line, runs.iter().copied(), memory, BLOCKS_AHEAD),
+            runs,
+            memory,
+            work,
+            examined: 0,
+            bytes: 0,
+            buffer: String::new(),
+        }
+    }
+
+    /// Reads the entries of one tenant. Tenants must ascend.
+    fn page(&mut self, asked: &ListOf) -> Result<EntryPage, ReadStop> {
+        let marks = asked.filter.get(RESERVED_DIMENSION);
+        let mut spans = vec![asked.times_ms.clone()];
+        if marks.is_some_and(|allowed| !allowed.contains("")) {
+            let period = (&asked.tenant, &asked.times_ms);
+            spans = marked_times(period, self.runs.iter().copied(), self.memory, self.work)?;
+        }
+        if asked.order == Order::Desc {
+            spans.reverse();
+        }
+        let mut page = EntryPage::default();
+        for times in spans.iter().map(|it| intersection(it, &asked.times_ms)) {
+            if !times.is_empty() && page.end.is_none() {
+                self.add(&mut page, asked, times)?;
+            }
+        }
+        Ok(page)
+    }
+
     /// Adds the entries within `times` that follow the cursor, until the page has its end.
     fn add(
         &mut self,
-        merge: &mut ChunkMerge<'_>,
+        page: &mut EntryPage,
         asked: &ListOf,
         times: Range<u64>,
-        work: &Work<'_>,
     ) -> Result<(), ReadStop> {
-        let page = &mut self.page;
+        let merge = &mut self.merge;
         let first = first_key(asked, &times);
         if !times.contains(&first.time_ms) {
             return Ok(());
@@ -94,7 +167,7 @@ impl Filling {
                 self.bytes += entry.bytes();
                 page.entries.push(entry);
             }
-            work.count(1)?;
+            self.work.count(1)?;
             self.examined += 1;
             if self.examined == EXAMINED_MAX {
                 page.end = Some(EntryKey {

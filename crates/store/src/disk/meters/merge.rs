@@ -17,7 +17,7 @@ use crate::disk::memtable::pages::Selection;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
 use crate::util::search::partition_point;
-use headcount_model::{ItemHash, Order, TenantName, Chunk, ChunkRow};
+use headcount_model::{Chunk, ChunkRow, ItemHash, Order, TenantName};
 
 /// The read-ahead per run of a full merge, in blocks.
 pub(crate) const BLOCKS_AHEAD: u64 = 16;

@@ -13,7 +13,7 @@ use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
 use crate::disk::run::merge_iter::hash_of;
 use crate::disk::run::writer::RunWriter;
 use crate::disk::sorter::{HashSorter, RECORD_BYTES};
-use headcount_model::{TenantName, Chunk};
+use headcount_model::{Chunk, TenantName};
 
 /// The count at which a chunk of pointers is full. Tests reach several chunks.
 const POINTERS_MAX: usize = if cfg!(test) { 16 } else { 256 };

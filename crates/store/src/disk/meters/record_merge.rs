@@ -20,7 +20,7 @@ use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::sorter::Scratch;
-use headcount_model::{Order, TenantName, Chunk, ChunkRow};
+use headcount_model::{Chunk, ChunkRow, Order, TenantName};
 
 /// The memory of a window's rows. Tests reach several windows.
 const WINDOW_BYTES_MAX: usize = if cfg!(test) { 32 << 10 } else { 12 << 20 };

@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use super::merge::MergedRows;
 use super::record_merge::{HashWindow, RecordMerge};
+use crate::disk::chunk::SortKey;
 use crate::disk::chunk::entries::counting_meters;
 use crate::disk::chunk::record::ReadingRecord;
-use crate::disk::chunk::{SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::sorter::Scratch;
 use crate::{AllReadings, StoreError};
-use headcount_model::{Horizon, ItemHash, TenantName, ChunkRow, ReadingBatch};
+use headcount_model::{ChunkRow, Horizon, ItemHash, ReadingBatch, TenantName};
 
 /// The approximate size limit of one batch of records.
 const BYTES_AT_ONCE: usize = 1 << 20;

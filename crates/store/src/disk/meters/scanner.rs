@@ -19,7 +19,7 @@ use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::memtable::tenant_rows::LIST_LINES;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
-use headcount_model::{Decimal, Order, TenantName, Chunk};
+use headcount_model::{Chunk, Decimal, Order, TenantName};
 
 /// How to read a range (the lines of one summary).
 #[derive(Clone, Copy, PartialEq, Eq)]

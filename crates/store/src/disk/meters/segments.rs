@@ -12,13 +12,13 @@ use std::sync::Arc;
 use super::first_versions::Take;
 use super::merge::{BLOCKS_AHEAD, ChunkMerge};
 use crate::StoreError;
-use crate::disk::chunk::dimensions::SplitChunk;
 use crate::disk::chunk::codec::{Columns, DecodedChunk, Decoder, Encoder};
+use crate::disk::chunk::dimensions::SplitChunk;
 use crate::disk::chunk::pointers::prefix_of;
 use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::run::Run;
 use crate::disk::sorter::{Scratch, ScratchFile};
-use headcount_model::{Order, TenantName, Chunk};
+use headcount_model::{Chunk, Order, TenantName};
 
 /// About the memory of a stored chunk's rows. Each window reads at least one chunk of every
 /// segment.

@@ -17,9 +17,7 @@ use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
-use headcount_model::{
-    Aggregate, GroupCells, GroupKey, ChunkRow, TenantCells, TenantName,
-};
+use headcount_model::{Aggregate, ChunkRow, GroupCells, GroupKey, TenantCells, TenantName};
 
 /// The blocks of one read from a file: about one shared chunk.
 const BLOCKS_AHEAD: u64 = 4;

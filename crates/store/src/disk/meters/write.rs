@@ -20,7 +20,7 @@ use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::{Section, shape_count, tenant_of};
 use crate::disk::run::writer::RunWriter;
 use crate::disk::sorter::{HashSorter, Scratch};
-use headcount_model::{ErasedTenants, Horizon, Order, ChunkRow, put_signed};
+use headcount_model::{ChunkRow, ErasedTenants, Horizon, Order, put_signed};
 
 /// The number of rows between two calls of `goes_on`.
 pub(crate) const ROWS_BETWEEN_CHECKS: usize = 1 << 14;

@@ -20,7 +20,7 @@ use crate::disk::run::section::{Section, tenant_of};
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run, block_at};
 use crate::fs::vfs::Files;
-use headcount_model::{ITEM_HASH_BYTES, Order, TenantName, Chunk};
+use headcount_model::{Chunk, ITEM_HASH_BYTES, Order, TenantName};
 
 /// Whether all versions in a run can be read.
 pub(super) fn has_all(files: &Arc<dyn Files>, entry: &RunEntry) -> bool {

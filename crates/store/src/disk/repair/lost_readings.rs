@@ -3,7 +3,7 @@
 //! Invariant: in an intact store, the id of every reading has a record, even after a void.
 
 use crate::{Snapshot, StoreError, StoreReader};
-use headcount_model::{GroupKind, TenantName, ReadingBatch};
+use headcount_model::{GroupKind, ReadingBatch, TenantName};
 
 /// The tenants whose reading ids lack records, ascending, each with the number of such ids.
 ///

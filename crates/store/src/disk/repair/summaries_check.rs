@@ -12,7 +12,10 @@ use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::meters::merge::BLOCKS_AHEAD;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
-use headcount_model::{Decimal, Digest, EntryHasher, TenantName, has_mark, texts_in, Chunk, ChunkRow, amounts, meters_of, names_of};
+use headcount_model::{
+    Chunk, ChunkRow, Decimal, Digest, EntryHasher, TenantName, amounts, has_mark, meters_of,
+    names_of, texts_in,
+};
 
 /// A count, a sum and a maximum.
 type Totals = (i64, Decimal, Option<Decimal>);

@@ -13,7 +13,7 @@
 
 use std::cmp::Ordering;
 
-use crate::util::bytes::{ByteCursor};
+use crate::util::bytes::ByteCursor;
 use headcount_model::{GroupName, ITEM_HASH_BYTES, ItemHash, put_varint};
 
 /// Size of a block in bytes: one page of the page cache.

@@ -20,7 +20,7 @@ use crate::disk::chunk::codec::{Decoder, Encoder};
 use crate::disk::chunk::dimensions::SplitChunk;
 use crate::disk::chunk::sharers::{self, Sharers};
 use crate::disk::chunk::{ChunkKind, SortKey};
-use crate::util::bytes::{ByteCursor};
+use crate::util::bytes::ByteCursor;
 use headcount_model::{ITEM_HASH_BYTES, ItemHash, TenantName, put_varint};
 
 /// A sentinel greater than the first byte of any encoded time or piece number.

@@ -8,10 +8,10 @@
 //! continues in the next row, whose key ends with the number of the piece, a big-endian u32.
 
 use crate::StoreError;
-use crate::disk::chunk::{SortKey};
+use crate::disk::chunk::SortKey;
 use crate::disk::run::chunk_rows::Bounds;
 use crate::disk::run::row_reader::RowReader;
-use headcount_model::{ItemHash, Version, Chunk, ChunkRow};
+use headcount_model::{Chunk, ChunkRow, ItemHash, Version};
 
 pub(crate) const PIECE_BYTES: usize = 2_048;
 /// The row count at which a chunk of legacy records is full.

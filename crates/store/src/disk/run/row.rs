@@ -13,7 +13,7 @@
 
 use super::section::{self, SEPARATOR, Section, split};
 use crate::state::earliest::Earliest;
-use crate::util::bytes::{ByteCursor};
+use crate::util::bytes::ByteCursor;
 use headcount_model::{ItemHash, Quarter, put_signed};
 
 const ID: u8 = b'e';

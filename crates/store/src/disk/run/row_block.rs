@@ -11,8 +11,8 @@
 //! (LEB128 each), and the suffix. So an id takes about 13 bytes.
 
 use super::block::{BLOCK_BYTES, checksum, common};
-use crate::util::bytes::{ByteCursor};
-use headcount_model::{put_varint};
+use crate::util::bytes::ByteCursor;
+use headcount_model::put_varint;
 
 const HEAD_BYTES: usize = 8;
 /// The offset of the number of rows.

@@ -14,7 +14,7 @@
 //!
 //! Release 0.4 used 0xF8 for [records](super::legacy_records), and 0xF9 to 0xFC for totals.
 
-use crate::util::bytes::{ByteCursor};
+use crate::util::bytes::ByteCursor;
 use headcount_model::{names_in, put_signed};
 
 /// Terminates the tenant name, which has no control characters.

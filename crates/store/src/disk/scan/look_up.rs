@@ -36,9 +36,7 @@ impl Meaning {
             GroupKind::Ids => Some(Self::Id),
             GroupKind::Voids => Some(Self::Void),
             GroupKind::Sightings => group.quarter().map(Self::Event),
-            GroupKind::Horizon | GroupKind::Mark | GroupKind::ReadingIds => {
-                None
-            }
+            GroupKind::Horizon | GroupKind::Mark | GroupKind::ReadingIds => None,
         }
     }
 

@@ -17,7 +17,7 @@ use super::policy::Budget;
 use super::running_total::ScannedMove;
 use super::tenant::Tenant;
 use super::{Request, Seeding, SeedingPermit, TableSnapshot};
-use headcount_model::{ErasedTenants, Horizon, MeterPageQuery, TenantName, ReadingBatch};
+use headcount_model::{ErasedTenants, Horizon, MeterPageQuery, ReadingBatch, TenantName};
 use headcount_telemetry::{self as telemetry, GaugeShare};
 
 struct State {

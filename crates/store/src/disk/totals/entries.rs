@@ -11,7 +11,7 @@ use super::Request;
 use super::accounts::{Accounts, Evicted};
 use super::policy::{Budget, CommitCredit};
 use super::tenant::{CachedTotal, Tenant};
-use headcount_model::{MeterPageQuery, TenantName, ReadingBatch};
+use headcount_model::{MeterPageQuery, ReadingBatch, TenantName};
 
 /// The most entries that are evicted at once: about a millisecond's work, and at least 256 KiB.
 pub(super) const EVICTIONS_MAX: usize = if cfg!(test) { 16 } else { 512 };

@@ -15,7 +15,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::slice::Slice;
-use headcount_model::{Aggregate, BucketAggregate, MeterPageQuery, PageEnd, TenantName, ReadingBatch, ChunkRow};
+use headcount_model::{
+    Aggregate, BucketAggregate, ChunkRow, MeterPageQuery, PageEnd, ReadingBatch, TenantName,
+};
 
 /// The most pagings of a store.
 const PAGINGS_MAX: usize = 16;
@@ -196,7 +198,10 @@ impl Pagings {
         }
         all.iter().for_each(|it| it.add_idle(lines.len() as u64));
         for (tenant, rows) in lines.series() {
-            for paging in all.iter().filter(|it| it.tenant.as_str() == tenant.as_str()) {
+            for paging in all
+                .iter()
+                .filter(|it| it.tenant.as_str() == tenant.as_str())
+            {
                 paging.note_changes(rows.clone().map(|at| lines.chunk().row(at)));
             }
         }

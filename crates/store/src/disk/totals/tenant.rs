@@ -15,7 +15,7 @@ use super::policy::{
 use super::running_total::{Rewrite, RunningTotal, ScannedMove};
 use super::table::Table;
 use super::{Request, TableSnapshot};
-use headcount_model::{TenantName, ChunkRow};
+use headcount_model::{ChunkRow, TenantName};
 
 /// A running total, which may lack its table, and what the cache knows about it.
 pub(super) struct CachedTotal {
@@ -161,19 +161,19 @@ impl Tenant<'_> {
         let mut last_ms = 0;
         let mut has_dropped = false;
         for line in lines {
-                let mut upkeep = 0;
-                for (at, entry) in self.entries.iter_mut().enumerate() {
-                    if entry.total.end_ms() <= line.time_ms {
-                        break;
-                    }
-                    upkeep += entry.total.add(&line, buffer);
-                    visited = visited.max(at + 1);
+            let mut upkeep = 0;
+            for (at, entry) in self.entries.iter_mut().enumerate() {
+                if entry.total.end_ms() <= line.time_ms {
+                    break;
                 }
-                last_ms = line.time_ms;
-                if !credit.pay(upkeep) {
-                    self.drop_least_recent_table_at(line.time_ms);
-                    (visited, has_dropped) = (self.entries.len(), true);
-                }
+                upkeep += entry.total.add(&line, buffer);
+                visited = visited.max(at + 1);
+            }
+            last_ms = line.time_ms;
+            if !credit.pay(upkeep) {
+                self.drop_least_recent_table_at(line.time_ms);
+                (visited, has_dropped) = (self.entries.len(), true);
+            }
         }
         let bytes_before = self.accounts.bytes();
         for at in 0..visited {

@@ -279,7 +279,12 @@ impl StoreReader for DiskReader {
             let next = move || tenants.next().transpose();
             Ok(Box::new(std::iter::from_fn(next)) as AllCounts)
         };
-        Ok(Snapshot::of_visible(committed, keys, Box::new(readings), counts))
+        Ok(Snapshot::of_visible(
+            committed,
+            keys,
+            Box::new(readings),
+            counts,
+        ))
     }
 
     fn generation(&self) -> Option<KeptGeneration> {

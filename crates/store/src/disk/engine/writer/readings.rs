@@ -49,7 +49,13 @@ impl DiskStore {
                 }
                 if is_new && are_listed[slot.shape as usize] && slot.time_ms >= horizon.ms() {
                     let is_first = true;
-                    (self.staged.firsts).push(tenant, &ChunkRow { is_first, ..chunk.row(at) });
+                    (self.staged.firsts).push(
+                        tenant,
+                        &ChunkRow {
+                            is_first,
+                            ..chunk.row(at)
+                        },
+                    );
                 } else {
                     others.push(index);
                 }

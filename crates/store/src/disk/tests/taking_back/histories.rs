@@ -175,7 +175,9 @@ pub(super) fn ingest_snapshot(store: &mut impl Store, from: &impl StoreReader) {
         store.ingest(&group.tenant, &group.hashes).expect("taken");
     }
     for readings in snapshot.readings {
-        store.ingest_readings(&readings.expect("read")).expect("taken");
+        store
+            .ingest_readings(&readings.expect("read"))
+            .expect("taken");
     }
     store
         .finish_ingest(&Position::default(), true)

@@ -17,10 +17,10 @@ use proptest::prelude::*;
 use self::estimates::Stage;
 use super::histories::{Subject, ingest_snapshot};
 use super::*;
-use crate::disk::chunk::dimensions::SplitChunk;
+use crate::disk::chunk::ChunkKind;
 use crate::disk::chunk::codec::Encoder;
+use crate::disk::chunk::dimensions::SplitChunk;
 use crate::disk::chunk::summary::Summary;
-use crate::disk::chunk::{ChunkKind};
 use crate::disk::is_ledger_right;
 use crate::disk::meters::answer::Begun;
 use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
@@ -31,7 +31,11 @@ use crate::disk::sim_disk::{DiskFault, Random};
 use crate::disk::tests::salvage::salvage;
 use crate::fs::vfs::Files;
 use crate::memory::MemoryStore;
-use headcount_model::{Aggregate, Decimal, Digest, DistinctOf, EntryHasher, Horizon, ListEntry, ListOf, MeterAnswer, MeterPageQuery, MeterQuestion, Order, Period, Subset, TenantSpan, Version, Chunk, ChunkRow, ReadingBatch};
+use headcount_model::{
+    Aggregate, Chunk, ChunkRow, Decimal, Digest, DistinctOf, EntryHasher, Horizon, ListEntry,
+    ListOf, MeterAnswer, MeterPageQuery, MeterQuestion, Order, Period, ReadingBatch, Subset,
+    TenantSpan, Version,
+};
 
 const QUARTER_MS: u64 = 900_000;
 /// Periods of two buckets: on quarter-hours, and between them.
@@ -100,7 +104,11 @@ fn batch_of(posts: &[Post]) -> ReadingBatch {
         let version = version(reading.as_ref());
         let has_id = reading.iter().any(|reading| reading.has_id);
         for id in ids.clone() {
-            let text = if has_id { id.to_string() } else { String::new() };
+            let text = if has_id {
+                id.to_string()
+            } else {
+                String::new()
+            };
             batch.add(tenant(*at).tenant(), hash(id), &text, &version);
         }
     }
@@ -887,7 +895,10 @@ fn an_id_with_thousands_of_meters_spans_blocks_and_is_voided_in_all() {
 fn a_retry_changes_nothing_and_other_content_is_a_conflict() {
     let mut store = open(&SimFiles::new());
     let mut changes = |post: Post| {
-        let changes = store.insert_readings(&batch_of(&[post])).expect("inserted").changed;
+        let changes = store
+            .insert_readings(&batch_of(&[post]))
+            .expect("inserted")
+            .changed;
         store.commit().expect("committed");
         (changes, store.reader().stats().conflicts)
     };
@@ -1041,7 +1052,8 @@ fn a_wrong_shape_line_or_summary_is_found() {
             summary.add(&SplitChunk::of(&std::mem::take(&mut chunk)));
             summary.write_to(&mut chunk);
         }
-        let encode = |out: &mut Vec<u8>| Encoder::default().encode(&SplitChunk::of(&chunk), kind, out);
+        let encode =
+            |out: &mut Vec<u8>| Encoder::default().encode(&SplitChunk::of(&chunk), kind, out);
         StoredChunk::new(&tenant(1), kind, Bounds::default(), encode)
     };
     let pairs = |id| {

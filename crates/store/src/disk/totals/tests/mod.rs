@@ -13,7 +13,7 @@ use super::table::{CountAndSum, Table};
 use super::tenant::Tenant;
 use super::{Request, ScannedMove, Seeding};
 use crate::disk::sim_disk::Random;
-use headcount_model::{ItemHash, LimitMeasure, Scope, TenantName, Version, ReadingBatch, ChunkRow};
+use headcount_model::{ChunkRow, ItemHash, LimitMeasure, ReadingBatch, Scope, TenantName, Version};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -260,7 +260,9 @@ fn a_commit_leaves_evicted_tables_to_its_caller_while_the_budget_allows() {
     let mut cache = Cache::new(1 << 20);
     let day = |day| limit("calls", period(day * DAY_MS, DAY_MS), 1_000);
     (0..20).for_each(|at| _ = cache.scans_in(2, 0, &day(at)));
-    cache.entries.commit(&[&new_users(0, 0..1_500, 19 * DAY_MS)]);
+    cache
+        .entries
+        .commit(&[&new_users(0, 0..1_500, 19 * DAY_MS)]);
     assert!(cache.entries.take_excess().bytes > 0);
     assert!(!cache.scans(0, &day(19)));
 }

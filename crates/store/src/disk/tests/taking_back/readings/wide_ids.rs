@@ -54,11 +54,11 @@ fn effect_of(
         }
         for (new, id) in batch {
             let record = change.edit(horizon);
-                let known = &record.versions;
-                let miss = known.miss_at(new, horizon);
-                let is_new = known.is_empty();
-                let is_conflict = known.is_contradicted_at(new, horizon);
-                outcomes.push((miss, is_new, is_conflict, record.accept(new, id, horizon)));
+            let known = &record.versions;
+            let miss = known.miss_at(new, horizon);
+            let is_new = known.is_empty();
+            let is_conflict = known.is_contradicted_at(new, horizon);
+            outcomes.push((miss, is_new, is_conflict, record.accept(new, id, horizon)));
         }
     }
     let mut lines = Vec::new();
