@@ -31,6 +31,8 @@ pub(crate) struct ExpiryMeter {
     pub crowded: Vec<String>,
     /// Selections in ascending order that cover the meter's tenants; empty for all tenants.
     pub owners: Vec<MeterTenants>,
+    /// Whether only [listed](crate::listed) tenants have the meter.
+    pub is_listed: bool,
 }
 
 /// A rise of the horizon from `start` to `horizon`.
@@ -66,7 +68,7 @@ impl HorizonRise<'_> {
         let params = params.consistency("strong");
         let list = ReadingList { tenant, params };
         let mut pages = self.service.pages(list, ReadingList::PAGE_SIZE);
-        while let Some(page) = pages.next().await? {
+        while let Some(page) = pages.next().await.map_err(failure)? {
             page.exact.ok_or(Error::NotExact)?;
             page.readings()?.into_iter().for_each(&mut each);
         }
@@ -103,6 +105,13 @@ impl HorizonRise<'_> {
     }
 }
 
+fn failure(error: ClientError) -> Error {
+    match error.expired_before() {
+        Some(horizon) => Error::Overtaken(horizon.to_owned()),
+        None => error.into(),
+    }
+}
+
 pub(crate) fn with_prefix(prefix: &str) -> MeterTenants {
     MeterTenants::All {
         prefix: prefix.to_owned(),
@@ -130,10 +139,6 @@ pub(crate) struct ExactPages<'a>(VecDeque<ListPages<'a, MeterList>>);
 
 impl ExactPages<'_> {
     pub(crate) async fn next(&mut self) -> Result<Option<MeterPage>, Error> {
-        let failure = |error: ClientError| match error.expired_before() {
-            Some(horizon) => Error::Overtaken(horizon.to_owned()),
-            None => error.into(),
-        };
         while let Some(pages) = self.0.front_mut() {
             if let Some(page) = pages.next().await.map_err(failure)? {
                 return page.exact.then_some(Some(page)).ok_or(Error::NotExact);

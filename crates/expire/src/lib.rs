@@ -11,6 +11,7 @@ mod error;
 mod expirer;
 mod expiry;
 mod hidden;
+mod listed;
 mod names;
 mod options;
 mod plan;

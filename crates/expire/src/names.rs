@@ -16,11 +16,15 @@ use crate::options::Carry;
 const LIST_NAMES_MAX: usize = 1_000;
 /// The meters that are read if the service can't list all at once. Each takes two reads or more.
 const METERS_MAX: usize = 1_000;
+/// With more meters than this, listing a tenant's readings costs less than reading each meter.
+const TENANT_METERS_MAX: usize = 500;
 /// With more dimensions than this in a meter, a tenant's carried readings are listed instead.
 pub(crate) const TENANT_DIMENSIONS_MAX: usize = 100;
 
 pub(crate) struct Chosen {
     pub meters: Vec<ExpiryMeter>,
+    /// The tenants whose readings are [listed](crate::listed), instead of read meter by meter.
+    pub listed: Vec<String>,
     /// Names the tenants that may have further meters.
     pub unchecked: Option<String>,
 }
@@ -83,6 +87,7 @@ fn choose(lists: &[NameList], flags: &[Carry], meters_max: usize) -> Chosen {
     };
     let mut meters = BTreeMap::from_iter(names.into_iter().map(|name| (name, meter(name))));
     add_owners(&mut meters, &lists);
+    let listed = mark_listed(&mut meters, &lists);
     for list in lists {
         if list.is_truncated {
             // The tenant may have any meter.
@@ -97,6 +102,7 @@ fn choose(lists: &[NameList], flags: &[Carry], meters_max: usize) -> Chosen {
     }
     Chosen {
         meters: meters.into_values().collect(),
+        listed,
         unchecked: (!unchecked.is_empty()).then(|| NameList::owners(&unchecked)),
     }
 }
@@ -129,6 +135,27 @@ fn add_owners(meters: &mut BTreeMap<&String, ExpiryMeter>, lists: &[&NameList]) 
             meter.owners.clear();
         }
     }
+}
+
+/// Marks the meters that only tenants with very many meters have, and returns those tenants.
+fn mark_listed(meters: &mut BTreeMap<&String, ExpiryMeter>, lists: &[&NameList]) -> Vec<String> {
+    if lists.iter().any(|list| list.is_truncated) {
+        return Vec::new();
+    }
+    let mut listed = Vec::new();
+    let mut of_others = BTreeSet::new();
+    for list in lists {
+        match &list.tenants {
+            FolderTenants::Tenant(tenant) if list.meters.len() > TENANT_METERS_MAX => {
+                listed.push(tenant.clone());
+            }
+            _ => of_others.extend(list.meters.keys()),
+        }
+    }
+    for meter in meters.values_mut() {
+        meter.is_listed = !of_others.contains(&meter.name);
+    }
+    listed
 }
 
 fn add_dimensions(meter: &mut ExpiryMeter, list: &NameList, flags: &[Carry]) {

@@ -1,6 +1,7 @@
 //! Reads how much of each meter an expiry would remove, keep and carry.
 //!
-//! Invariant: nothing is written, and no tenant's amounts stay in memory.
+//! Invariant: nothing is written, and only the amounts of [listed](crate::listed) tenants stay in
+//! memory.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +13,7 @@ use crate::carry::{Wallets, check_flags};
 use crate::error::Error;
 use crate::expiry::{END_OF_TIME, ExpiryMeter, HorizonRise, params};
 use crate::hidden::Hidden;
+use crate::listed::ListedAmounts;
 use crate::names::{self, Chosen};
 use crate::plan::{ExpiringAmounts, MeterSplit};
 
@@ -27,15 +29,21 @@ pub(crate) struct ExpirySurvey {
 /// Splits the meters at the new horizon. Returns `None` if the service can't list them.
 pub(crate) async fn survey(expiry: &HorizonRise<'_>) -> Result<Option<ExpirySurvey>, Error> {
     let options = expiry.options;
-    let Some(Chosen { meters, unchecked }) = names::read(expiry).await? else {
+    let Some(Chosen {
+        meters,
+        listed,
+        unchecked,
+    }) = names::read(expiry).await?
+    else {
         return Ok(None);
     };
     check_flags(&options.carry, &meters)?;
+    let listed = ListedAmounts::read(expiry, &listed).await?;
     let splits = stream::iter(meters.iter().enumerate()).map(|(index, names)| {
         let number = index + 1;
         let all = meters.len();
         (expiry.on_stage)(format!("counting the amounts of meter {number} of {all}"));
-        split(expiry, names)
+        split(expiry, names, names.is_listed.then_some(&listed))
     });
     let mut splits: Vec<_> = splits.buffered(METERS_AT_ONCE_MAX).try_collect().await?;
     // Until a purge, the service still names the meters of earlier expiries.
@@ -43,7 +51,11 @@ pub(crate) async fn survey(expiry: &HorizonRise<'_>) -> Result<Option<ExpirySurv
     Ok(Some(ExpirySurvey { splits, unchecked }))
 }
 
-async fn split(expiry: &HorizonRise<'_>, names: &ExpiryMeter) -> Result<MeterSplit, Error> {
+async fn split(
+    expiry: &HorizonRise<'_>,
+    names: &ExpiryMeter,
+    listed: Option<&[ListedAmounts; 2]>,
+) -> Result<MeterSplit, Error> {
     let meter = &names.name;
     let mut split = MeterSplit {
         meter: meter.clone(),
@@ -56,7 +68,10 @@ async fn split(expiry: &HorizonRise<'_>, names: &ExpiryMeter) -> Result<MeterSpl
     let note_credit = |tenant: &str, sum| {
         credits.extend((sum < Decimal::ZERO).then(|| (tenant.to_owned(), sum)));
     };
-    split.staying = amounts(expiry, names, [expiry.horizon, END_OF_TIME], note_credit).await?;
+    split.staying = match listed {
+        Some([_, staying]) => total_of(staying, meter, note_credit),
+        None => amounts(expiry, names, [expiry.horizon, END_OF_TIME], note_credit).await?,
+    };
     let note = |tenant: &str, sum: Decimal| {
         // A purchase that stays would no longer pay for the usage that expires.
         let credit = credits.get(tenant).filter(|_| sum > Decimal::ZERO);
@@ -64,11 +79,32 @@ async fn split(expiry: &HorizonRise<'_>, names: &ExpiryMeter) -> Result<MeterSpl
             split.note_expiring_sum(tenant, credit.map_or(sum, |credit| *credit + sum));
         }
     };
-    split.expiring = amounts(expiry, names, [expiry.start, expiry.horizon], note).await?;
-    if split.expiring.count > Decimal::ZERO && options.finds_objections {
+    split.expiring = match listed {
+        Some([expiring, _]) => total_of(expiring, meter, note),
+        None => amounts(expiry, names, [expiry.start, expiry.horizon], note).await?,
+    };
+    // Only a negative amount or a carry can hide a loss.
+    let may_hide = split.wallets.is_some()
+        || listed.is_none_or(|[expiring, _]| expiring.of(meter).any(|(_, own)| own.has_negative));
+    if split.expiring.count > Decimal::ZERO && options.finds_objections && may_hide {
         split.hidden = Hidden::read(expiry, names, split.wallets.as_ref()).await?;
     }
     Ok(split)
+}
+
+/// Like [`amounts`], from the lists.
+fn total_of(
+    listed: &ListedAmounts,
+    meter: &str,
+    mut each_sum: impl FnMut(&str, Decimal),
+) -> ExpiringAmounts {
+    let mut total = ExpiringAmounts::default();
+    for (tenant, own) in listed.of(meter) {
+        each_sum(tenant, own.amounts.sum);
+        total.count = total.count + own.amounts.count;
+        total.sum = total.sum + own.amounts.sum;
+    }
+    total
 }
 
 /// Reads a period of a meter, and passes each tenant's sum to `each_sum`.

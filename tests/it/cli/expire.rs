@@ -4,6 +4,7 @@
 
 use serde_json::{Value, json};
 
+use super::close::exchange;
 use super::export::{at, failure, output, parsed};
 use super::load::{answer, file, server};
 use crate::node::{Node, headcount};
@@ -307,4 +308,31 @@ fn a_load_counts_expired_rows_itself_if_responses_do_not() {
             1
         );
     }
+}
+
+#[test]
+fn a_tenant_with_very_many_meters_is_listed_instead_of_read_meter_by_meter() {
+    let node = Node::start(&[]);
+    let reading = |tenant: &str, meter: u32, time: &str, amount: i64| {
+        let values = json!({format!("m{meter}"): amount});
+        let id = format!("{meter} {time} {amount}");
+        json!({"tenant": tenant, "id": id, "time": time, "values": values}).to_string() + "\n"
+    };
+    let of_meter = |meter| {
+        [(END_OF_MAY, 1), (JUNE, 2), (JUNE, 3)].map(|(time, it)| reading("wide", meter, time, it))
+    };
+    let mut rows = Vec::from_iter((0..1_200).flat_map(of_meter));
+    rows.extend([
+        reading("other", 5, JUNE, 40),
+        reading("wide", 7, END_OF_MAY, -9),
+    ]);
+    load(node.url(), &rows, "");
+    let url = node.url().to_owned();
+    let proxy = server(move |(line, body), _| exchange(&url, line, body));
+    let shown = output(&proxy.url, &format!("{EXPIRE} --dry-run"));
+    let words = shown.split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in ["m0 1 1 2 5", "m5 1 1 3 45", "m7 2 -8 2 5", "negative sums"] {
+        assert!(words.contains(part), "{part}: {shown}");
+    }
+    assert!(proxy.requests.lock().len() < 30);
 }
