@@ -125,6 +125,14 @@ pub(crate) fn each_member<'a>(json: &'a str, mut take: impl FnMut(Cow<'a, str>, 
     }
 }
 
+/// The JSON of the value that `text` begins with; empty if there is none.
+pub(crate) fn first_value(text: &str) -> &str {
+    let value = <&RawValue as serde::Deserialize>::deserialize(
+        &mut serde_json::Deserializer::from_str(text),
+    );
+    value.map_or("", RawValue::get)
+}
+
 struct Members<F>(F);
 
 impl<'de, F: FnMut(Cow<'de, str>, &'de str)> Visitor<'de> for Members<F> {

@@ -6,7 +6,7 @@
 use smallvec::SmallVec;
 
 use crate::clock::Clock;
-use crate::json::{Field, WrittenField, each_member, field_of_json};
+use crate::json::{Field, WrittenField, field_of_json, first_value};
 
 /// Whether the name of a field is another spelling of a part of a path.
 pub type IsAlike = fn(&[u8], &str) -> bool;
@@ -25,15 +25,15 @@ pub fn value_at<'n, 'a>(
     }
     if search.rank.is_none() {
         search.is_alike = Some(is_alike);
-        members.for_each(|(name, json)| look_on([search.start()], name, json));
+        members.for_each(|(name, json)| look_on([search.start()], name, known(json)));
     }
     search.found
 }
 
 /// Shows a field of an object to all its searches. Returns whether it is a wanted one.
 ///
-/// The searches enter a nested object together. So a byte is read once for each level of the
-/// deepest path, however many paths there are.
+/// The searches enter a nested object together, and find its end on their way. So a byte is read
+/// once more, however many and however deep the paths are.
 #[inline]
 pub(crate) fn look_all<'s, 'l: 's, 'a: 's>(
     searches: impl IntoIterator<Item = &'s mut PathSearch<'l, 'a>>,
@@ -45,39 +45,77 @@ pub(crate) fn look_all<'s, 'l: 's, 'a: 's>(
         is_wanted |= name == search.path;
         search.start()
     });
-    look_on(cursors, name.as_bytes(), json);
+    look_on(cursors, name.as_bytes(), known(json));
     is_wanted
 }
 
-/// Shows a field to the searches that have reached its object.
+/// Shows a field to the searches that have reached its object. `read` gets those that lead into the
+/// field's value, and returns the JSON of that value.
 #[inline]
 fn look_on<'s, 'l: 's, 'a: 's>(
     cursors: impl IntoIterator<Item = Cursor<'s, 'l, 'a>>,
     name: &[u8],
-    json: &'a str,
+    read: impl FnOnce(&mut [Cursor<'s, 'l, 'a>]) -> &'a str,
 ) {
+    let mut ending = SmallVec::<_, 2>::new();
     let mut entering = SmallVec::<_, 4>::new();
     for cursor in cursors {
-        if let Some(inner) = cursor.advance(name, json) {
-            entering.push(inner);
+        match cursor.advance(name) {
+            Some((cursor, Step::Ends)) => ending.push(cursor),
+            Some((cursor, Step::Enters)) => entering.push(cursor),
+            None => {}
         }
     }
-    if !entering.is_empty() {
-        enter(&mut entering, json);
+    let json = read(&mut entering);
+    for cursor in ending {
+        cursor.search.keep(cursor.rank, json);
     }
 }
 
-fn enter<'a>(cursors: &mut [Cursor<'_, '_, 'a>], object: &'a str) {
-    #[cfg(test)]
-    tests::ENTERED.set(tests::ENTERED.get() + 1);
-    each_member(object, |name, json| {
+/// Reads a value whose end is known.
+#[inline]
+fn known<'a>(json: &'a str) -> impl FnOnce(&mut [Cursor<'_, '_, 'a>]) -> &'a str {
+    move |entering| {
+        if !entering.is_empty() && json.starts_with('{') {
+            enter(entering, json);
+        }
+        json
+    }
+}
+
+/// The JSON of the value that `text` begins with. If that is an object, `cursors` look at its
+/// fields. The syntax has been checked.
+fn enter<'a>(cursors: &mut [Cursor<'_, '_, 'a>], text: &'a str) -> &'a str {
+    let after = |text: &'a str, bytes: usize| text.get(bytes..).unwrap_or("").trim_ascii_start();
+    if cursors.is_empty() || !text.starts_with('{') {
+        #[cfg(test)]
+        tests::SKIPPED.set(tests::SKIPPED.get() + first_value(text).len());
+        return first_value(text);
+    }
+    let mut rest = after(text, "{".len());
+    while rest.starts_with('"') {
+        let quoted = first_value(rest);
+        let value = after(after(rest, quoted.len()), ":".len());
         let copies = cursors.iter_mut().map(|cursor| Cursor {
             search: &mut *cursor.search,
             rest: cursor.rest,
             rank: cursor.rank,
         });
-        look_on(copies, name.as_bytes(), json);
-    });
+        // No path has a name with half of a surrogate pair, or with quotes around it.
+        let name = field_of_json(quoted);
+        look_on(
+            copies,
+            name.text().unwrap_or(quoted).as_bytes(),
+            |entering| {
+                let json = enter(entering, value);
+                rest = after(value, json.len());
+                json
+            },
+        );
+        rest = after(rest, usize::from(rest.starts_with(',')));
+    }
+    text.get(..text.len() - rest.len() + "}".len())
+        .unwrap_or(text)
 }
 
 /// The quality of a match; the least wins.
@@ -156,10 +194,16 @@ struct Cursor<'s, 'l, 'a> {
     rank: Rank,
 }
 
-impl<'a> Cursor<'_, '_, 'a> {
-    /// Looks at a field of the object. Returns the cursor for its value, if the path leads into it.
+/// How a path goes on at a field that it names.
+enum Step {
+    Ends,
+    Enters,
+}
+
+impl Cursor<'_, '_, '_> {
+    /// Looks at a field of the object. Returns the cursor for its value, if the path names it.
     #[inline]
-    fn advance(mut self, name: &[u8], json: &'a str) -> Option<Self> {
+    fn advance(mut self, name: &[u8]) -> Option<(Self, Step)> {
         let path = self.rest;
         let end = if let Some([] | [b'.', ..]) = path.as_bytes().strip_prefix(name) {
             name.len()
@@ -170,11 +214,10 @@ impl<'a> Cursor<'_, '_, 'a> {
             (dots.chain([path.len()])).find(|end| is_alike(name, &path[..*end]))?
         };
         let Some(rest) = path[end..].strip_prefix('.') else {
-            self.search.keep(self.rank, json);
-            return None;
+            return Some((self, Step::Ends));
         };
         self.rank.depth += 1;
-        Some(Self { rest, ..self })
+        Some((Self { rest, ..self }, Step::Enters))
     }
 }
 
@@ -183,17 +226,18 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
+    use crate::json::each_member;
     use crate::tests::JSON;
     use crate::{BodySpec, Invalid, Mapping, parse};
     use headcount_model::PostKind;
 
     thread_local! {
-        /// The number of nested objects that searches have read.
-        pub(super) static ENTERED: Cell<usize> = const { Cell::new(0) };
+        /// The number of bytes that searches have passed over in nested objects.
+        pub(super) static SKIPPED: Cell<usize> = const { Cell::new(0) };
     }
 
     #[test]
-    fn all_paths_of_a_reading_share_one_pass_over_each_nested_object() {
+    fn all_paths_of_a_reading_share_one_pass_over_it() {
         const DEPTH: usize = 60;
         let named = |name: &str| (name.to_owned(), "a.".repeat(DEPTH) + name);
         let mapping = Mapping {
@@ -218,9 +262,9 @@ mod tests {
             )
         };
         let expected = read(&BodySpec::new(PostKind::Readings, JSON, 1), usual).expect("valid");
-        ENTERED.set(0);
+        SKIPPED.set(0);
         assert_eq!(read(&spec, &body), Ok(expected));
-        assert_eq!(ENTERED.get(), DEPTH);
+        assert!((1..body.len()).contains(&SKIPPED.get()));
     }
 
     /// The value at `a.b.c`, which must be the same for the fields in reverse order.
