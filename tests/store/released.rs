@@ -318,6 +318,16 @@ fn a_batch_of_0_11_adds_and_corrects_the_readings_of_its_snapshot() {
     assert_batch_continues_snapshot("8ed20c3e", "00000000-0000-4000-8000-000000000001");
 }
 
+#[test]
+fn a_packed_batch_has_the_readings_of_its_named_form() {
+    let named = decode(&bytes("../8ed20c3e/batch.bin")).expect("decoded");
+    let stored = bytes("../packed/batch.bin");
+    let packed = decode(&stored).expect("decoded");
+    assert_eq!(stored[3], 8, "the version of the batch");
+    assert_eq!(packed.items(), named.items());
+    assert!(encode(&packed) == stored, "the bytes of a batch");
+}
+
 /// `reservation` is the id of the open reservation of `acme`.
 fn assert_batch_continues_snapshot(release: &str, reservation: &str) {
     let dir = tempfile::tempdir().expect("a directory");
@@ -327,7 +337,8 @@ fn assert_batch_continues_snapshot(release: &str, reservation: &str) {
 
     let released = bytes(&format!("../{release}/batch.bin"));
     let batch = decode(&released).expect("decoded");
-    assert!(encode(&batch) == released, "the bytes of a batch");
+    let again = decode(&encode(&batch)).expect("decoded");
+    assert_eq!(again.items(), batch.items());
     let (cost, mut ids) = cost_and_ids(&mut store, &batch);
     assert_eq!(cost, "38.5");
     ids.sort();

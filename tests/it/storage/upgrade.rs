@@ -517,6 +517,18 @@ async fn stored_first_versions_are_found_by_retries_corrections_and_voids() {
     assert_eq!(totals(&service.node, "calls").await, "598");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_journal_with_packed_readings_is_replayed() {
+    let mut service = Upgraded::from("packed", "folder");
+    service.crash_and_verify();
+    for (tenant, total) in [("a", "57.5"), ("b", "45")] {
+        let path = format!("/items/{tenant}/meters/cost?from=2025-05-01&to=2025-06-01");
+        assert_eq!(service.node.get(&path).await.json["total"], total);
+    }
+    let corrected = service.node.get("/items/a/readings/1").await.json;
+    assert_eq!(corrected["meters"]["cost"]["dimensions"]["model"], "é");
+}
+
 /// Asserts the horizon, one stub, and the `tokens` of `acme` from the horizon on.
 async fn assert_expired(node: &Node, horizon: &str, tokens: u64) {
     assert_eq!(node.get("/expire").await.json["expired_before"], horizon);

@@ -14,7 +14,8 @@
 //! no id had a value; each a u32: 0 if the id was voided, its earliest quarter-hour plus 1, or all
 //! ones for no value); named readings, which only version 2 has (u32 count; each its
 //! [name](headcount_model::reading_name) as above, and its hash); from version 3 on, any number of
-//! [packed batches](ReadingBatch::encode) of readings. Zeros follow up to a multiple of [`ALIGN_BYTES`].
+//! [packed batches](ReadingBatch::encode) of readings. Zeros follow up to a multiple of
+//! [`ALIGN_BYTES`].
 
 use crate::state::earliest::{Earliest, facts};
 use crate::state::tenants::TenantTable;
@@ -265,6 +266,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use headcount_model::{Decimal, TenantName, Version};
 
     fn staged() -> impl Strategy<Value = (WriteBatch, Vec<Key>)> {
         (
@@ -272,9 +274,17 @@ mod tests {
             prop::collection::vec((any::<u128>(), any::<u64>(), any::<u32>()), 0..4),
             prop::option::of(any::<bool>()),
             prop::collection::vec(any::<[u8; KEY_BYTES]>(), 0..20),
+            prop::collection::vec(("[ab]", "[a-zé]{1,9}", any::<u32>(), any::<i32>()), 0..6),
         )
-            .prop_map(|(names, records, complete, keys)| {
+            .prop_map(|(names, records, complete, keys, readings)| {
                 let mut staged = WriteBatch::default();
+                for (tenant, id, time_ms, amount) in readings {
+                    let tenant = TenantName::new(&tenant).expect("valid");
+                    let values = &mut [("m", Decimal::from(i64::from(amount)))];
+                    let version = Version::new((0, time_ms.into()), values, &mut [("d", &id)]);
+                    let version = version.expect("valid");
+                    (staged.readings).add(tenant.tenant(), ItemHash::of_id(&id), &id, &version);
+                }
                 let committed = TenantTable::with_capacity(0);
                 for name in names {
                     let name = GroupName::new(&name).expect("valid");
@@ -314,6 +324,7 @@ mod tests {
             prop_assert_eq!(decoded.tenants, staged.tenants());
             prop_assert_eq!(decoded.records, staged.records());
             prop_assert_eq!(decoded.complete, staged.complete());
+            prop_assert_eq!(&decoded.readings, &staged.readings);
             prop_assert_eq!((decoded.keys, decoded.older), (keys, older));
 
             let at = at.index(end);
