@@ -67,19 +67,18 @@ impl PublicClient {
         self.look_up("voids/look-up", &items, items.len()).await
     }
 
-    /// Looks up 1 to 256 ids of a tenant's readings, by a strong read. Dimensions may be missing.
-    /// A single id may take several requests, and so can have any number of meters.
+    /// Looks up 1 to 256 readings, each a tenant and an id, by a strong read. Dimensions may be
+    /// missing. A single id may take several requests, and so can have any number of meters.
     ///
     /// # Errors
     /// [`ClientError`]; also if the release of the service lacks the look-up.
     pub async fn look_up_readings_to_void(
         &self,
-        tenant: &str,
-        ids: &[&str],
+        ids: &[(&str, &str)],
     ) -> Result<Vec<ReadingLookup>, ClientError> {
-        let body = json!({"tenant": tenant, "ids": ids});
+        let body = json!({"ids": ids});
         match (self.look_up(READINGS_PATH, &body, ids.len()).await, ids) {
-            (Err(ClientError::Refused { status: 400, .. }), [id]) => {
+            (Err(ClientError::Refused { status: 400, .. }), [(tenant, id)]) => {
                 Ok(vec![self.look_up_wide_reading(tenant, id).await?])
             }
             (found, _) => found,
@@ -97,7 +96,7 @@ impl PublicClient {
         let mut limit = PAGE_METERS_MAX;
         loop {
             let after = meters.keys().next_back().map_or("", String::as_str);
-            let body = json!({"tenant": tenant, "ids": [id], "after": after, "limit": limit});
+            let body = json!({"ids": [[tenant, id]], "after": after, "limit": limit});
             let page = match self.look_up::<ReadingLookup>(READINGS_PATH, &body, 1).await {
                 Err(ClientError::Refused { status: 400, .. }) if limit > PAGE_METERS_MIN => {
                     limit /= 4;

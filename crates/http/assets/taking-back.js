@@ -41,7 +41,7 @@ function reason(error) {
 
 /** @type {(tenant: string, id: string) => Promise<string>} Why an id that is no item is not voided. */
 async function refusalOf(tenant, id) {
-  const answer = await post("readings/voids/look-up?consistency=strong", { tenant, ids: [id] });
+  const answer = await post("readings/voids/look-up?consistency=strong", { ids: [[tenant, id]] });
   const [{ meters, expired, voided }] = /** @type {{readings: Reading[]}} */ (answer).readings;
   if (voided) return `Nothing was voided: ${id} is a reading that is voided already.`;
   if (!expired && !Object.keys(meters).length) return `Nothing was voided: ${id} is unknown. Check the id. ${UNCHECKED}`;

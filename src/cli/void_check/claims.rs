@@ -106,11 +106,6 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
-    /// The tenant of the next id; `None` at the end.
-    pub(super) fn next_tenant(&self) -> Option<&str> {
-        self.next.as_ref().map(|row| &*row.tenant)
-    }
-
     pub(super) fn next_claim(&mut self) -> io::Result<Option<Claim>> {
         let mut found: Option<Claim> = None;
         while let Some(row) = self.next.take() {

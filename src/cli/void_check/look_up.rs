@@ -32,20 +32,20 @@ pub(crate) struct LookUp<'a> {
 }
 
 impl LookUp<'_> {
-    /// The ids of the next request; `None` at the end. Readings are asked for by tenant.
+    /// The ids of the next request; `None` at the end.
     pub(super) fn next_batch(self, claims: &mut Claims) -> io::Result<Option<Vec<Claim>>> {
+        let claims_max = if self.target.is_of_readings() {
+            BATCH_READINGS_MAX
+        } else {
+            BATCH_ITEMS_MAX
+        };
         let mut batch = Vec::new();
         let mut bytes = 0;
         while let Some(claim) = claims.next_claim()? {
             bytes +=
                 ID_BYTES + claim.tenant.len() + claim.id.len() + TIME_BYTES * claim.shown.len();
-            let is_last = if self.target.is_of_readings() {
-                batch.len() + 1 == BATCH_READINGS_MAX || claims.next_tenant() != Some(&claim.tenant)
-            } else {
-                batch.len() + 1 == BATCH_ITEMS_MAX
-            };
             batch.push(claim);
-            if is_last || bytes >= BATCH_BYTES_MAX {
+            if batch.len() == claims_max || bytes >= BATCH_BYTES_MAX {
                 break;
             }
         }
@@ -73,11 +73,8 @@ impl LookUp<'_> {
 
     async fn ask(self, claims: &[Claim]) -> Result<Vec<VoidVerdict>, ClientError> {
         if self.target.is_of_readings() {
-            let ids = Vec::from_iter(claims.iter().map(|claim| claim.id.as_str()));
-            let found = self
-                .service
-                .api
-                .look_up_readings_to_void(&claims[0].tenant, &ids);
+            let ids = Vec::from_iter(claims.iter().map(|claim| (&*claim.tenant, &*claim.id)));
+            let found = self.service.api.look_up_readings_to_void(&ids);
             let each = claims.iter().zip(found.await?);
             let verdict = |(claim, found)| verdict::of_reading(claim, &found, self.of_correction);
             return Ok(each.map(verdict).collect());

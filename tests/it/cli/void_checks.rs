@@ -258,3 +258,23 @@ fn our_csv_exports_void_the_ids_that_they_stand_for() {
             .contains("(+m 7)")
     );
 }
+
+#[test]
+fn tenants_that_share_ids_are_looked_up_together_and_apart() {
+    let node = Node::start(&["--partitions", "2"]);
+    let user = User::of(node.url());
+    let row = |tenant: u32, id: u32| format!("t{tenant},{id},{MAY},{}\n", 10 * tenant + id);
+    let rows = |id| String::from_iter((0..300).map(|tenant| row(tenant, id)));
+    let header = "tenant,id,time,n\n";
+    let flags = "--time-column time --value-column n";
+    user.types(&format!("load {flags}"), &format!("{header}{}", rows(1)));
+    // A backup flushes, so that ids are found in runs and in memory.
+    user.ok("backup --to backup");
+    user.types(&format!("load {flags}"), &format!("{header}{}", rows(2)));
+    let void = &format!("void {flags}");
+    let right = format!("{header}{}{}", rows(1), rows(2));
+    refuses(&user, void, &format!("{right}{}", row(7, 3)), "t7");
+    refuses(&user, void, &right.replace("Z,82\n", "Z,72\n"), "t8");
+    user.types(void, &right);
+    assert_eq!(user.ok("readings --format ndjson"), "");
+}

@@ -37,7 +37,7 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
     } else if path == "/voids/look-up" {
         request = request.json(&json!([{"id": "5", "tenant": "eu-1"}]));
     } else if path == "/readings/voids/look-up" {
-        request = request.json(&json!({"ids": ["5"], "tenant": "eu-1"}));
+        request = request.json(&json!({"ids": [["eu-1", "5"]]}));
     } else if method == Method::POST {
         request = request.json(&json!({"id": "5", "tenant": "eu-1"}));
     }

@@ -47,8 +47,8 @@ struct AskedItem {
 
 #[derive(Deserialize)]
 struct AskedReadings {
-    tenant: String,
-    ids: Vec<String>,
+    /// Pairs of a tenant and an id.
+    ids: Vec<(String, String)>,
     /// For an id that has too many meters for one answer: the last one so far, and how many more.
     #[serde(default)]
     after: String,
@@ -158,21 +158,12 @@ pub(super) async fn look_up_readings(
     let options = params.read_options(app.coordinator.partitioning())?;
     let (body, _room) = app.bodies.receive(grant.client(), body).await?;
     let asked: AskedReadings = decode(&body)?;
-    let ids = Vec::from_iter(asked.ids.iter().map(String::as_str));
+    let ids = Vec::from_iter(asked.ids.iter().map(|(tenant, id)| (&**tenant, &**id)));
     let selection = LookupSelection {
         after: asked.after,
         limit: asked.limit,
         omits_dimensions: true,
         ..LookupSelection::default()
     };
-    by_id(
-        &app,
-        &caller,
-        &grant,
-        &asked.tenant,
-        &ids,
-        &selection,
-        options,
-    )
-    .await
+    by_id(&app, &caller, &grant, &ids, &selection, options).await
 }

@@ -42,6 +42,8 @@ pub enum MeterQuestion {
     NamesIn(Vec<TenantSpan>),
     /// For [`MeterAnswer::by_id`].
     ById(TenantName, BTreeSet<ItemHash>),
+    /// For [`MeterAnswer::of_tenants`].
+    ByIds(BTreeMap<TenantName, BTreeSet<ItemHash>>),
     /// For [`MeterAnswer::reserving`], among the tenants of the span that follow the tenant.
     Reserving(TenantSpan, Option<TenantName>),
     /// For [`MeterAnswer::totals`] and [`MeterAnswer::by_id`]. Travels between nodes as
@@ -72,11 +74,21 @@ impl MeterQuestion {
             | Self::NamesIn(_)
             | Self::Versions(..)
             | Self::ById(..)
+            | Self::ByIds(_)
             | Self::Totals(_)
             | Self::Flushed(_)
             | Self::Reserving(..)
             | Self::Lists(_)
             | Self::List(_) => None,
+        }
+    }
+
+    /// The list of the first tenant, if the question asks for a page of readings.
+    pub fn list(&self) -> Option<&ListOf> {
+        match self {
+            Self::List(asked) => Some(asked),
+            Self::Lists(asked) => Some(&asked.list),
+            _ => None,
         }
     }
 
@@ -88,6 +100,7 @@ impl MeterQuestion {
             Self::Totals(asked) => Some(&asked.tenant),
             Self::Reserving(TenantSpan::One(tenant), _) => Some(tenant),
             Self::NamesIn(_)
+            | Self::ByIds(_)
             | Self::Lists(_)
             | Self::Flushed(_)
             | Self::Reserving(TenantSpan::Prefix(_), _) => None,
@@ -109,6 +122,7 @@ impl MeterQuestion {
             | Self::NamesIn(_)
             | Self::Versions(..)
             | Self::ById(..)
+            | Self::ByIds(_)
             | Self::Reserving(..)
             | Self::Flushed(_)
             | Self::Totals(_) => false,
@@ -137,6 +151,9 @@ pub struct MeterAnswer {
     /// [`BY_ID_BYTES_MAX`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub by_id: BTreeMap<ItemHash, Option<Versions>>,
+    /// For each tenant that has any requested id, its `by_id` and `expired`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub of_tenants: BTreeMap<TenantName, Self>,
     /// The totals, in the order of [`TotalsOf::scopes`]. A total that is `None` or missing must be
     /// read as a page: its period has expired, or the store keeps no running total for it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -215,6 +232,9 @@ impl MeterAnswer {
         }
         self.by_id.extend(other.by_id);
         self.expired.extend(other.expired);
+        for (tenant, found) in other.of_tenants {
+            (self.of_tenants.entry(tenant).or_default()).add(found, question);
+        }
         self.horizon = self.horizon.max(other.horizon);
         self.flushed += other.flushed;
         self.ids += other.ids;

@@ -145,6 +145,7 @@ impl Query for MeterQuery {
             | MeterQuestion::PageBetween(_)
             | MeterQuestion::Names(_)
             | MeterQuestion::NamesIn(_)
+            | MeterQuestion::ByIds(_)
             | MeterQuestion::Totals(_)
             | MeterQuestion::Reserving(..)
             | MeterQuestion::Flushed(_)
@@ -158,6 +159,10 @@ impl Query for MeterQuery {
         let question = match &self.question {
             MeterQuestion::ById(tenant, ids) => {
                 MeterQuestion::ById(tenant.clone(), own(tenant, ids))
+            }
+            MeterQuestion::ByIds(all) => {
+                let each = all.iter().map(|(of, ids)| (of.clone(), own(of, ids)));
+                MeterQuestion::ByIds(each.filter(|(_, ids)| !ids.is_empty()).collect())
             }
             MeterQuestion::Totals(asked) => {
                 let TotalsOf {
@@ -196,6 +201,7 @@ impl Query for MeterQuery {
             MeterQuestion::List(asked) => !found.list.is_blank() && is_selected(&asked.tenant),
             MeterQuestion::Lists(_) => found.lists.0.keys().any(is_selected),
             MeterQuestion::ById(tenant, _) => !found.by_id.is_empty() && is_selected(tenant),
+            MeterQuestion::ByIds(_) => found.of_tenants.keys().any(is_selected),
             MeterQuestion::Totals(asked) => {
                 let mut totals = found.totals.iter().flatten();
                 (!found.by_id.is_empty() || totals.any(|total| *total != Decimal::ZERO))
@@ -230,6 +236,7 @@ impl Query for MeterQuery {
             }
             MeterQuestion::Names(_)
             | MeterQuestion::NamesIn(_)
+            | MeterQuestion::ByIds(_)
             | MeterQuestion::Reserving(..)
             | MeterQuestion::Flushed(_)
             | MeterQuestion::Lists(_)

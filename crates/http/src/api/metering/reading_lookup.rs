@@ -23,7 +23,9 @@ use crate::request::params::{PathParams, QueryParams, item_hash};
 use crate::response::{Whole, whole};
 use headcount_calendar::UtcTime;
 use headcount_coordinator::ReadOptions;
-use headcount_model::{Decimal, ExpiredRevisions, ItemHash, MeterAnswer, MeterQuestion, Versions};
+use headcount_model::{
+    Decimal, ExpiredRevisions, ItemHash, MeterAnswer, MeterQuestion, TenantName, Versions,
+};
 use headcount_rpc::sizes::SHORT_ROWS_MAX;
 use headcount_runtime::workers::off_workers_if;
 
@@ -213,71 +215,99 @@ pub(crate) async fn get_readings_by_id(
     params.only(ByIdParams::ALL)?;
     let name = params.take(TENANT)?;
     let options = params.read_options(app.coordinator.partitioning())?;
-    let ids = Vec::from_iter(params.all(IDS));
+    let ids = Vec::from_iter(params.all(IDS).map(|id| (&*name, id)));
     let selection = LookupSelection {
         meters: meter_query::meters(&params)?,
         ..LookupSelection::default()
     };
-    by_id(&app, &caller, &grant, &name, &ids, &selection, options).await
+    by_id(&app, &caller, &grant, &ids, &selection, options).await
 }
 
-/// Answers with the effective values of `ids` of the tenant `name`.
+/// Answers with the effective values of `ids`, each of which follows its tenant.
 pub(crate) async fn by_id(
     app: &App,
     caller: &Caller,
     grant: &Grant,
-    name: &str,
-    ids: &[&str],
+    ids: &[(&str, &str)],
     selection: &LookupSelection,
     options: ReadOptions,
 ) -> Result<Whole, Problem> {
-    let planner = app.planner(grant);
     let Param { min, max, .. } = *IDS;
     if !(min..=max).contains(&ids.len()) {
         return Err(Problem::invalid_parameter(format!(
             "id must be given {min} to {max} times."
         )));
     }
-    let hashes = ids.iter().copied().map(item_hash);
-    let hashes = hashes.collect::<Result<Vec<_>, _>>()?;
-    let question = MeterQuestion::ById(grant.tenant(name)?, hashes.iter().copied().collect());
-    let read = |options| planner.ask(question, options);
-    let read = caller.plan(options, read).await?;
-    let erased = read.value.by_id.is_empty() && app.is_erased(name).await;
-    let is_long = are_long(
-        hashes
-            .iter()
-            .flat_map(|hash| meters_by_id(&read.value, *hash)),
-    );
+    let keys = ids.iter().map(|(name, id)| Ok((*name, item_hash(id)?)));
+    let keys = keys.collect::<Result<Vec<_>, Problem>>()?;
+    let (answers, exact) = look_up(app, caller, grant, &keys, options).await?;
+    let mut erased = BTreeSet::new();
+    for name in BTreeSet::from_iter(keys.iter().map(|(name, _)| *name)) {
+        if !answers.contains_key(name) && app.is_erased(name).await {
+            erased.insert(name);
+        }
+    }
+    let meters = |(name, hash): &(&str, _)| Some(meters_by_id(answers.get(*name)?, *hash));
+    let is_long = are_long(keys.iter().filter_map(meters).flatten());
     off_workers_if(is_long, move || {
         let unknown = Versions::default();
-        let found = BTreeSet::from_iter(&hashes).into_iter().map(|hash| {
-            let found = read.value.by_id.get(hash);
-            let versions = found.map_or(Some(&unknown), Option::as_ref)?;
-            let expired = read.value.expired.get(hash);
-            Some((hash, Shown::new(versions, expired, selection)))
-        });
+        let found = BTreeSet::from_iter(&keys)
+            .into_iter()
+            .map(|key @ (name, hash)| {
+                let answer = answers.get(*name);
+                let found = answer.and_then(|answer| answer.by_id.get(hash));
+                let versions = found.map_or(Some(&unknown), Option::as_ref)?;
+                let expired = answer.and_then(|answer| answer.expired.get(hash));
+                Some((key, Shown::new(versions, expired, selection)))
+            });
         let found: BTreeMap<_, _> = found.collect::<Option<_>>().ok_or_else(too_large)?;
-        let bytes_of = |hash: &ItemHash| json_bytes(&found[hash], REPEATED_BYTES_MAX);
-        if !repeats_fit(&hashes, bytes_of) {
+        if !repeats_fit(&keys, |key| json_bytes(&found[key], REPEATED_BYTES_MAX)) {
             return Err(too_large());
         }
-        let readings = ids.iter().zip(&hashes).map(|(id, hash)| {
-            let shown = &found[hash];
+        let readings = ids.iter().zip(&keys).map(|((tenant, id), key)| {
+            let shown = &found[key];
             ReadingAnswer {
-                tenant: name,
+                tenant,
                 id,
                 voided: shown.voided,
                 meters: &shown.meters,
                 expired: &shown.expired,
-                erased,
-                exact: read.exact,
+                erased: erased.contains(tenant),
+                exact,
             }
         });
         let readings = readings.collect();
-        let exact = read.exact;
         respond(app, grant, &ReadingsByIdAnswer { readings, exact })
     })
+}
+
+/// The answer of each tenant that has any of its ids, and whether the answers are exact.
+async fn look_up(
+    app: &App,
+    caller: &Caller,
+    grant: &Grant,
+    keys: &[(&str, ItemHash)],
+    options: ReadOptions,
+) -> Result<(BTreeMap<TenantName, MeterAnswer>, bool), Problem> {
+    let mut asked = BTreeMap::<_, BTreeSet<_>>::new();
+    for (name, hash) in keys {
+        asked.entry(grant.tenant(name)?).or_default().insert(*hash);
+    }
+    // A question about one tenant is in that tenant's share, and may be answered at once.
+    let only = (asked.len() == 1).then(|| asked.pop_first()).flatten();
+    let tenant = only.as_ref().map(|(tenant, _)| tenant.clone());
+    let question = match only {
+        Some((tenant, ids)) => MeterQuestion::ById(tenant, ids),
+        None => MeterQuestion::ByIds(asked),
+    };
+    let planner = app.planner(grant);
+    let read = |options| planner.ask(question, options);
+    let read = caller.plan(options, read).await?;
+    let answers = match tenant.filter(|_| !read.value.by_id.is_empty()) {
+        Some(tenant) => [(tenant, read.value)].into(),
+        None => read.value.of_tenants,
+    };
+    Ok((answers, read.exact))
 }
 
 /// An id may have any number of meters, and each repeats the dimensions of its reading. So an
@@ -314,12 +344,12 @@ fn are_long<'a>(mut meters: impl Iterator<Item = &'a str>) -> bool {
 }
 
 /// Whether the repetitions of ids in a request take at most [`REPEATED_BYTES_MAX`].
-fn repeats_fit(hashes: &[ItemHash], bytes_of: impl Fn(&ItemHash) -> Option<usize>) -> bool {
+fn repeats_fit<K: Ord>(ids: &[K], bytes_of: impl Fn(&K) -> Option<usize>) -> bool {
     let mut repeats = BTreeMap::new();
-    for hash in hashes {
-        (repeats.entry(hash).and_modify(|times| *times += 1)).or_insert(0);
+    for id in ids {
+        (repeats.entry(id).and_modify(|times| *times += 1)).or_insert(0);
     }
     let repeated = repeats.into_iter().filter(|(_, times)| *times > 0);
-    let bytes = repeated.map(|(hash, times)| Some(times * bytes_of(hash)?));
+    let bytes = repeated.map(|(id, times)| Some(times * bytes_of(id)?));
     (bytes.sum::<Option<usize>>()).is_some_and(|bytes| bytes <= REPEATED_BYTES_MAX)
 }

@@ -5,12 +5,14 @@
 //! meter whose readings are all cancelled does not appear.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::by_id::IdLookUps;
 use super::edges::{CommitView, edges};
-use super::lookup::{RecordLookup, may_have};
+use super::list::ListSources;
+use super::lookup::may_have;
 use super::page::{Cached, Sources};
 use super::query::ColumnQuery;
 use super::read_ahead::LaterPage;
@@ -18,7 +20,6 @@ use super::scanner::intersection;
 use super::tenant_list::{TenantList, next_tenant};
 use super::work::{GivesUp, ReadStop, Work};
 use super::{estimates, list, page};
-use crate::disk::chunk::record::ReadingRecord;
 use crate::disk::chunk::stored_record::StoredRecord;
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::memtable::meters::Meters;
@@ -28,11 +29,12 @@ use crate::disk::run::section::SEPARATOR;
 use crate::disk::run::section::Section;
 use crate::disk::totals::cache::TotalsCache;
 use crate::disk::totals::pagings::Paging;
+use crate::disk::totals::wide_lists::WideList;
 use crate::disk::totals::{Request, Seeding, SeedingPermit, TableSnapshot};
 use crate::{CommittedState, StoreError};
 use headcount_model::{
-    BY_ID_BYTES_MAX, Decimal, ErasedTenants, Horizon, ItemHash, METER_NAMES_MAX, MeterAnswer,
-    MeterPage, MeterPageQuery, MeterQuestion, Scope, TenantName, TenantSpan, Versions, names_in,
+    Decimal, ErasedTenants, Horizon, ItemHash, METER_NAMES_MAX, MeterAnswer, MeterPage,
+    MeterPageQuery, MeterQuestion, Scope, TenantName, TenantSpan, names_in,
 };
 
 /// Collecting this many groups by a scan costs about as much as seeding their table.
@@ -49,8 +51,8 @@ pub(crate) struct Begun {
     memory: Vec<Excerpt>,
     /// The last tenant up to which all excerpts are complete; `None` if none was truncated.
     complete_to: Option<TenantName>,
-    /// The memtables' part of the requested ids' records.
-    records: BTreeMap<ItemHash, StoredRecord>,
+    /// The memtables' part of the requested ids' records, by the tenant's place in the question.
+    records: BTreeMap<(usize, ItemHash), StoredRecord>,
     ids: u64,
     /// Whether the store has ever had a reservation.
     has_provisional: bool,
@@ -61,6 +63,7 @@ pub(crate) struct Begun {
     scope_snapshots: Vec<TableSnapshot>,
     page_snapshots: BTreeMap<TenantName, TableSnapshot>,
     paging: Option<Arc<Paging>>,
+    wide_list: Option<Arc<WideList>>,
 }
 
 impl Begun {
@@ -79,6 +82,7 @@ impl Begun {
             scope_snapshots: Vec::new(),
             page_snapshots: BTreeMap::new(),
             paging: None,
+            wide_list: None,
         }
     }
 
@@ -174,6 +178,7 @@ impl Begun {
         }
         let has_table = |tenant: &_| self.page_snapshots.contains_key(tenant);
         self.paging = (self.question.page()).and_then(|it| cache.pagings.resume(it, has_table));
+        self.wide_list = (self.question.list()).and_then(|it| cache.pagings.wide_lists.resume(it));
         self.cache = Some(Arc::clone(cache));
     }
 
@@ -195,11 +200,11 @@ impl Begun {
     /// Takes the data that the query needs from a memtable.
     pub(crate) fn add(&mut self, meters: &Meters) {
         let has_edges = self.has_edges();
-        let mut add_record = |tenant, hash: &ItemHash| {
-            let mut record = self.records.remove(hash).unwrap_or_default();
+        let mut add_record = |(place, tenant), hash: &ItemHash| {
+            let mut record = self.records.remove(&(place, *hash)).unwrap_or_default();
             meters.add_record(tenant, *hash, &mut record);
             if !record.is_empty() {
-                self.records.insert(*hash, record);
+                self.records.insert((place, *hash), record);
             }
         };
         match &self.question {
@@ -209,7 +214,7 @@ impl Begun {
                 self.memory.push(excerpt);
             }
             MeterQuestion::Totals(asked) => {
-                (asked.ids.iter()).for_each(|hash| add_record(&asked.tenant, hash));
+                (asked.ids.iter()).for_each(|hash| add_record((0, &asked.tenant), hash));
                 (self.memory).extend(has_edges.then(|| meters.excerpt_of(&asked.tenant)));
             }
             MeterQuestion::Names(tenant) => self.memory.push(meters.excerpt_of(tenant)),
@@ -222,8 +227,15 @@ impl Begun {
             MeterQuestion::Lists(asked) => {
                 (self.memory).push(meters.excerpt_of_lists(asked, &self.erased));
             }
-            MeterQuestion::Versions(tenant, hash) => add_record(tenant, hash),
-            MeterQuestion::ById(tenant, ids) => ids.iter().for_each(|id| add_record(tenant, id)),
+            MeterQuestion::Versions(tenant, hash) => add_record((0, tenant), hash),
+            MeterQuestion::ById(tenant, ids) => {
+                ids.iter().for_each(|id| add_record((0, tenant), id));
+            }
+            MeterQuestion::ByIds(all) => {
+                for (place, (tenant, ids)) in all.iter().enumerate() {
+                    ids.iter().for_each(|id| add_record((place, tenant), id));
+                }
+            }
         }
     }
 
@@ -327,6 +339,14 @@ impl Begun {
             return Ok(found);
         }
         let commit = self.commit_view(runs, work, permit);
+        let look_ups = || IdLookUps::new(runs, &self.records, self.horizon);
+        let lists = ListSources {
+            runs,
+            memory: &self.memory,
+            work,
+            wide_lists: self.cache.as_ref().map(|cache| &cache.pagings.wide_lists),
+            wide_list: self.wide_list.as_deref(),
+        };
         match &self.question {
             MeterQuestion::Page(asked) | MeterQuestion::PageBetween(asked) => {
                 found.page = self.page(asked, runs, work, commit)?;
@@ -336,10 +356,10 @@ impl Begun {
             }
             MeterQuestion::NamesIn(spans) => self.add_names(spans, runs, work, &mut found)?,
             MeterQuestion::Versions(tenant, hash) => {
-                let record = self.record(&mut RecordLookup::new(runs), tenant, *hash)?;
-                found.versions = self.set_expired_aside(*hash, &record.into_whole(), &mut found);
+                look_ups().add_whole(tenant, *hash, &mut found)?;
             }
-            MeterQuestion::ById(tenant, ids) => self.add_ids(tenant, ids, runs, &mut found)?,
+            MeterQuestion::ById(tenant, ids) => look_ups().add((0, tenant), ids, &mut found)?,
+            MeterQuestion::ByIds(all) => found.of_tenants = look_ups().each(all, &self.erased)?,
             MeterQuestion::Totals(asked) => {
                 for (at, total) in found.totals.iter_mut().enumerate() {
                     total.take_if(|_| !self.period_of(at).is_empty());
@@ -351,7 +371,7 @@ impl Begun {
                         Ok(())
                     })?;
                 }
-                self.add_ids(&asked.tenant, &asked.ids, runs, &mut found)?;
+                look_ups().add((0, &asked.tenant), &asked.ids, &mut found)?;
             }
             MeterQuestion::Reserving(span, after) => {
                 let memory = self.shape_rows(None);
@@ -360,14 +380,12 @@ impl Begun {
                 found.reserving =
                     estimates::reserving_tenants(shapes, tenants, &self.erased, work)?;
             }
-            MeterQuestion::Lists(asked) => {
-                found.lists = list::pages(asked, &self.erased, runs, &self.memory, work)?;
-            }
+            MeterQuestion::Lists(asked) => found.lists = list::pages(asked, &self.erased, lists)?,
             MeterQuestion::Flushed(ids) => {
                 let flushed = ids.iter().filter(|(of, hash)| may_have(runs, of, *hash));
                 found.flushed = flushed.count();
             }
-            MeterQuestion::List(asked) => found.list = list::page(asked, runs, &self.memory, work)?,
+            MeterQuestion::List(asked) => found.list = list::page(asked, lists)?,
         }
         Ok(found)
     }
@@ -400,54 +418,6 @@ impl Begun {
             later,
         };
         page::read(&from, tenants, self.threads)
-    }
-
-    fn add_ids(
-        &self,
-        tenant: &TenantName,
-        ids: &BTreeSet<ItemHash>,
-        runs: &[Arc<Run>],
-        to: &mut MeterAnswer,
-    ) -> Result<(), StoreError> {
-        let mut lookup = RecordLookup::new(runs);
-        let mut bytes = 0;
-        let may_exist = |hash: &&ItemHash| !runs.is_empty() || self.records.contains_key(hash);
-        for &hash in ids.iter().filter(may_exist) {
-            let stored = self.record(&mut lookup, tenant, hash)?;
-            if !stored.is_empty() {
-                let fitting = (bytes < BY_ID_BYTES_MAX).then(|| stored.into_whole());
-                bytes += fitting.as_ref().map_or(0, ReadingRecord::bytes);
-                let versions = fitting.map(|record| self.set_expired_aside(hash, &record, to));
-                to.by_id.insert(hash, versions);
-            }
-        }
-        Ok(())
-    }
-
-    fn record(
-        &self,
-        lookup: &mut RecordLookup<'_>,
-        tenant: &TenantName,
-        hash: ItemHash,
-    ) -> Result<StoredRecord, StoreError> {
-        let mut record = lookup.find(&[], tenant, hash)?;
-        self.records
-            .get(&hash)
-            .inspect(|recent| record.absorb(recent));
-        Ok(record)
-    }
-
-    /// Adds a record's expired meters to the answer, and returns its other versions.
-    fn set_expired_aside(
-        &self,
-        hash: ItemHash,
-        record: &ReadingRecord,
-        to: &mut MeterAnswer,
-    ) -> Versions {
-        let (versions, expired) = record.versions.split_expired(self.horizon);
-        to.expired
-            .extend((!expired.is_empty()).then_some((hash, expired)));
-        versions
     }
 
     fn shape_rows(&self, meter: Option<&str>) -> Vec<RowBuffer> {

@@ -34,6 +34,8 @@ pub(super) type Take<'t> = &'t mut dyn FnMut(&ChunkRow<'_>) -> bool;
 struct RunReaders<'r> {
     pointers: ChunkReader<'r, ForPointers>,
     lines: ChunkReader<'r, ForLookups>,
+    /// The hashes of the present tenant's lines, once a search has found them in a shared chunk.
+    hashes: Vec<ItemHash>,
 }
 
 /// A chunk of lines, with the index of its run's readers.
@@ -57,6 +59,7 @@ impl<'r> FirstVersions<'r> {
         let readers = |run: &'r Arc<Run>| RunReaders {
             pointers: ChunkReader::new(run, ChunkKind::Pointer, &ForPointers, 1),
             lines: ChunkReader::new(run, ChunkKind::Line, &ForLookups, BLOCKS_AHEAD),
+            hashes: Vec::new(),
         };
         let runs = runs.into_iter().filter(|run| run.has_first_versions);
         Self {
@@ -78,6 +81,7 @@ impl<'r> FirstVersions<'r> {
         if self.tenant.as_ref() != Some(search.tenant) {
             self.tenant = Some(search.tenant.clone());
             self.recent.clear();
+            self.runs.iter_mut().for_each(|run| run.hashes.clear());
         }
         for run in 0..self.runs.len() {
             if may_have(self.runs[run].lines.run) && !self.each_in(run, search, take)? {
@@ -93,16 +97,24 @@ impl<'r> FirstVersions<'r> {
         search: &FirstVersionSearch<'_>,
         take: Take<'_>,
     ) -> Result<bool, StoreError> {
-        let RunReaders { pointers, lines } = &mut self.runs[run];
+        let RunReaders {
+            pointers,
+            lines,
+            hashes,
+        } = &mut self.runs[run];
         let prefixes = prefix_of(*search.hashes.start())..=prefix_of(*search.hashes.end());
         let key = pointers::sort_key(*prefixes.start());
         let Some((first, _)) = pointers.seek_rows(search.tenant, key)? else {
             let Some((shared, rows)) = lines.seek_shared(search.tenant)? else {
                 return Ok(true);
             };
-            let rows = rows.filter(|at| shared.time_ms(*at) < search.end_ms);
-            let found = rows.map(|at| (at, shared.hash(at)));
-            let found = Vec::from_iter(found.filter(|(_, hash)| search.hashes.contains(hash)));
+            if hashes.is_empty() {
+                hashes.extend(rows.clone().map(|at| shared.hash(at)));
+            }
+            let is_wanted = |(at, hash): &(usize, ItemHash)| {
+                search.hashes.contains(hash) && shared.time_ms(*at) < search.end_ms
+            };
+            let found = Vec::from_iter(rows.zip(hashes.iter().copied()).filter(is_wanted));
             return self.pass_on(run, &shared, &found, take);
         };
         self.times_ms.clear();

@@ -1,11 +1,11 @@
-//! Reads a page of one or many tenants' lists of readings by merging their lines (signed entries by time).
+//! Reads a page of one or many tenants' readings by merging their lines (signed entries by time).
 //!
 //! Invariant: a page seeks to the cursor and examines at most [`EXAMINED_MAX`] lines. So its cost
 //! depends only on the lines read, and a selective filter gives a short page. A list of
 //! estimates passes over the times that have none.
 //!
-//! One id can have many pages of lines at one time. No seek leads into them, so each of those pages
-//! passes over them all, but sorts, cancels and builds only its own.
+//! One id can have many pages of lines at one time. No seek leads into them, so a page passes over
+//! them all, and [reads ahead](crate::disk::totals::wide_lists) for the next pages.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -20,6 +20,7 @@ use super::work::{ReadStop, Work};
 use crate::disk::chunk::{ChunkKind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
+use crate::disk::totals::wide_lists::{WideList, WideLists};
 use headcount_model::{
     ChunkRow, EntryKey, EntryPage, ErasedTenants, LISTED_TENANTS_MAX, ListEntry, ListOf, ListsOf,
     Order, RESERVED_DIMENSION, TenantLists, TenantName, meters_of, names_of, texts_in,
@@ -28,25 +29,52 @@ use headcount_model::{
 /// The most lines that a page examines: about a tenth of a second.
 const EXAMINED_MAX: usize = 250_000;
 const BLOCKS_AHEAD: u64 = 4;
+/// An id is wide for a list if it has more lines at one time than this many pages have entries.
+const NARROW_PAGES_MAX: usize = 4;
 
-pub(super) fn page(
-    asked: &ListOf,
-    runs: &[Arc<Run>],
-    memory: &[Excerpt],
-    work: &Work<'_>,
-) -> Result<EntryPage, ReadStop> {
-    Filling::new(asked, runs, memory, work).page(asked)
+/// What lists are read from.
+#[derive(Clone, Copy)]
+pub(super) struct ListSources<'r> {
+    pub(super) runs: &'r [Arc<Run>],
+    pub(super) memory: &'r [Excerpt],
+    pub(super) work: &'r Work<'r>,
+    pub(super) wide_lists: Option<&'r WideLists>,
+    /// The list that the page continues.
+    pub(super) wide_list: Option<&'r WideList>,
+}
+
+impl ListSources<'_> {
+    /// The page, if it continues a wide list and also ends within it.
+    fn wide_page(self, asked: &ListOf) -> Result<Option<EntryPage>, ReadStop> {
+        let Some((list, all)) = self.wide_list.zip(self.wide_lists) else {
+            return Ok(None);
+        };
+        let page = list.page(asked, |larger| Filling::new(larger, self).page(larger))?;
+        if page.is_none() {
+            all.end(list);
+        }
+        Ok(page)
+    }
+}
+
+pub(super) fn page(asked: &ListOf, from: ListSources<'_>) -> Result<EntryPage, ReadStop> {
+    (from.wide_page(asked)?).map_or_else(|| Filling::new(asked, from).page(asked), Ok)
 }
 
 /// Reads the lists of many tenants, until the page is full.
 pub(super) fn pages(
     asked: &ListsOf,
     erased: &ErasedTenants,
-    runs: &[Arc<Run>],
-    memory: &[Excerpt],
-    work: &Work<'_>,
+    from: ListSources<'_>,
 ) -> Result<TenantLists, ReadStop> {
-    let mut filling = Filling::new(&asked.list, runs, memory, work);
+    let first = &asked.list.tenant;
+    if asked.tenants.iter().any(|span| span.has(first.as_str()))
+        && !erased.hides(first)
+        && let Some(page) = from.wide_page(&asked.list)?
+    {
+        return Ok(TenantLists([(first.clone(), page)].into()));
+    }
+    let mut filling = Filling::new(&asked.list, from);
     let mut lists = TenantLists::default();
     let mut own = asked.list.clone();
     let mut visited = 0;
@@ -72,7 +100,7 @@ pub(super) fn pages(
                     return Ok(lists);
                 }
             }
-            work.count(1)?;
+            from.work.count(1)?;
             next = filling.merge.tenant_after(Some(&tenant))?;
         }
     }
@@ -90,27 +118,21 @@ fn least_name(start: &str) -> Option<TenantName> {
 struct Filling<'r> {
     /// The runs that may have lines in the period.
     runs: Vec<&'r Arc<Run>>,
-    memory: &'r [Excerpt],
+    from: ListSources<'r>,
     merge: ChunkMerge<'r>,
-    work: &'r Work<'r>,
     examined: usize,
     bytes: usize,
     buffer: String,
 }
 
 impl<'r> Filling<'r> {
-    fn new(
-        asked: &ListOf,
-        runs: &'r [Arc<Run>],
-        memory: &'r [Excerpt],
-        work: &'r Work<'r>,
-    ) -> Self {
+    fn new(asked: &ListOf, from: ListSources<'r>) -> Self {
+        let ListSources { runs, memory, .. } = from;
         let runs = Vec::from_iter((runs.iter()).filter(|run| run.may_have_lines(&asked.times_ms)));
         Self {
             merge: ChunkMerge::new(ChunkKind::Line, runs.iter().copied(), memory, BLOCKS_AHEAD),
             runs,
-            memory,
-            work,
+            from,
             examined: 0,
             bytes: 0,
             buffer: String::new(),
@@ -123,7 +145,8 @@ impl<'r> Filling<'r> {
         let mut spans = vec![asked.times_ms.clone()];
         if marks.is_some_and(|allowed| !allowed.contains("")) {
             let period = (&asked.tenant, &asked.times_ms);
-            spans = marked_times(period, self.runs.iter().copied(), self.memory, self.work)?;
+            let ListSources { memory, work, .. } = self.from;
+            spans = marked_times(period, self.runs.iter().copied(), memory, work)?;
         }
         if asked.order == Order::Desc {
             spans.reverse();
@@ -162,12 +185,17 @@ impl<'r> Filling<'r> {
                 let is_full = page.entries.len() >= asked.limit || self.bytes >= asked.bytes_max;
                 if let Some(last) = page.entries.last().filter(|_| is_full) {
                     page.end = Some(last.key());
+                    if lines.iter().len() > NARROW_PAGES_MAX * page.entries.len()
+                        && let Some(wide_lists) = self.from.wide_lists
+                    {
+                        wide_lists.note(asked, time_ms);
+                    }
                     return Ok(());
                 }
                 self.bytes += entry.bytes();
                 page.entries.push(entry);
             }
-            self.work.count(1)?;
+            self.from.work.count(1)?;
             self.examined += 1;
             if self.examined == EXAMINED_MAX {
                 page.end = Some(EntryKey {

@@ -19,20 +19,21 @@
 //! change also stores the version as a record, if it still counts. Readers by id find such
 //! lines through `first_versions` and `record_merge`.
 //!
-//! Records, lines and summaries are rows of [chunks](super::chunk). A commit sorts its readings
-//! (`facts`), finds their records (`lookup`), and applies the changes (`staged`) to the memtable;
-//! an ingest uses temporary runs (`spill`). Flushes and compactions use `merge` and `write`. A
-//! query (`answer`) either merges lines into a page (`list`), or scans the columns that it needs
-//! without merging (`query`, `scanner`, `live`) and computes a measure (`aggregate`, `distinct`)
-//! or a `ranking` for each tenant of a `page`. With a [running total](super::totals), a query scans
-//! only its `edges`, and answers from a `view`. A large scan shares its `backlog` among threads,
-//! and the later pages of a tenant's groups come from what one scan has `read_ahead`. A page gets
-//! its tenants from a `tenant_list`, and adds up `small_tenants` without a scan. Shapes and
-//! summaries lead to the open `estimates` of reservations.
+//! Records, lines and summaries are rows of [chunks](super::chunk). A commit sorts the readings of
+//! known ids (`facts`), finds their records (`lookup`), and applies the changes (`staged`) to the
+//! memtable; an ingest uses temporary runs (`spill`). Flushes and compactions use `merge` and
+//! `write`. A query (`answer`) either merges lines into a page (`list`), or scans the columns that
+//! it needs without merging (`query`, `scanner`, `live`) and computes a measure (`aggregate`,
+//! `distinct`) or a `ranking` for each tenant of a `page`. With a [running total](super::totals), a
+//! query scans only its `edges`, and answers from a `view`. A large scan shares its `backlog` among
+//! threads, and the later pages of a tenant's groups come from what one scan has `read_ahead`. A
+//! page gets its tenants from a `tenant_list`, and adds up `small_tenants` without a scan. Shapes
+//! and summaries lead to the open `estimates` of reservations.
 
 mod aggregate;
 pub(crate) mod answer;
 mod backlog;
+mod by_id;
 mod chunk_writer;
 mod distinct;
 mod edges;

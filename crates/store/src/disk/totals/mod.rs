@@ -4,6 +4,7 @@
 //! A [`table`] has the rows, and a [`running_total`] keeps its table exact. The [`policy`] ranks
 //! the entries of each [`tenant`] for eviction. The [`cache`] shares all [`entries`] among threads.
 //! Where no table serves a read of many pages, its [paging](pagings) keeps a [`slice`](mod@slice).
+//! [Lists](wide_lists) read ahead likewise.
 //!
 //! Invariant: a total and the page that reads the same total need the same [`Subject`].
 
@@ -20,6 +21,7 @@ pub(crate) mod table;
 mod tenant;
 #[cfg(test)]
 mod tests;
+pub(crate) mod wide_lists;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::slice::Slice;
+use super::wide_lists::WideLists;
 use headcount_model::{
     Aggregate, BucketAggregate, ChunkRow, MeterPageQuery, PageEnd, ReadingBatch, TenantName,
 };
@@ -130,7 +131,10 @@ impl Paging {
 
 /// The pagings of a store.
 #[derive(Default)]
-pub(crate) struct Pagings(Mutex<Vec<Arc<Paging>>>);
+pub(crate) struct Pagings {
+    of_groups: Mutex<Vec<Arc<Paging>>>,
+    pub(crate) wide_lists: WideLists,
+}
 
 impl Pagings {
     /// The paging that a page continues, unless a table serves the tenant of its cursor. If there
@@ -151,7 +155,7 @@ impl Pagings {
             limits: (0, 0),
             ..asked.clone()
         };
-        let mut all = self.0.lock();
+        let mut all = self.of_groups.lock();
         all.iter().for_each(|other| other.add_idle(PAGE_READINGS));
         let is_same = |it: &Arc<Paging>| it.tenant == *tenant && it.subject == subject;
         let mut long_scans = None;
@@ -187,12 +191,17 @@ impl Pagings {
 
     /// The memory of all that was read ahead.
     pub(crate) fn bytes(&self) -> usize {
-        self.0.lock().iter().map(|paging| paging.bytes()).sum()
+        self.of_groups
+            .lock()
+            .iter()
+            .map(|paging| paging.bytes())
+            .sum()
     }
 
     /// Notes the lines of a commit.
     pub(super) fn commit(&self, lines: &ReadingBatch) {
-        let all = self.0.lock();
+        self.wide_lists.commit(lines);
+        let all = self.of_groups.lock();
         if all.is_empty() {
             return;
         }
@@ -209,6 +218,7 @@ impl Pagings {
 
     /// Removes the pagings of some tenants.
     pub(crate) fn remove(&self, is_removed: impl Fn(&TenantName) -> bool) {
+        self.wide_lists.remove(&is_removed);
         self.remove_where(|paging| is_removed(&paging.tenant));
     }
 
@@ -218,7 +228,11 @@ impl Pagings {
     }
 
     fn remove_where(&self, is_removed: impl Fn(&Paging) -> bool) {
-        let removed = Vec::from_iter(self.0.lock().extract_if(.., |paging| is_removed(paging)));
+        let removed = Vec::from_iter(
+            self.of_groups
+                .lock()
+                .extract_if(.., |paging| is_removed(paging)),
+        );
         // Freed after the lock, for which commits wait.
         drop(removed);
     }

@@ -197,3 +197,44 @@ fn pages_within_one_id_list_each_live_entry_once() {
         known.check_lists(&[store.reader()], turn);
     }
 }
+
+#[test]
+fn pages_within_one_id_are_read_ahead_and_show_later_commits() {
+    let mut store = open_with(&SimFiles::new(), roomy_options());
+    let mut known = Known::default();
+    let own = |revision, number| {
+        let reading = reading(revision, &[(&format!("m{number}"), 4)]);
+        (1, 0..1, reading)
+    };
+    known.commit(&mut store, &Vec::from_iter((10..99).map(|it| own(0, it))));
+    let mut asked = ListOf {
+        tenant: tenant(1),
+        times_ms: 0..u64::MAX,
+        meters: BTreeSet::new(),
+        filter: BTreeMap::new(),
+        order: Order::Asc,
+        after: None,
+        limit: 3,
+        bytes_max: usize::MAX,
+    };
+    let page = |store: &DiskStore, asked: &ListOf, has_lines: bool| {
+        let question = MeterQuestion::List(Box::new(asked.clone()));
+        let mut begun = Begun::new(question, &store.reader().committed());
+        begun.snapshot_totals(&store.shared.totals);
+        if has_lines {
+            begun.add(&store.shared.version().memtable.read().meters);
+        }
+        let found = begun.finish(&[], &|_| false).expect("read");
+        found.expect("found").list
+    };
+    // The first page finds the id wide, the second reads ahead, and the next ones need no lines.
+    for has_lines in [true, true, false, false] {
+        let found = page(&store, &asked, has_lines);
+        assert_eq!(found.entries.len(), 3);
+        asked.after = found.end;
+    }
+    known.commit(&mut store, &[own(1, 23)]);
+    let next = page(&store, &asked, true).entries;
+    let revisions = next.iter().map(|entry| entry.version.parts().revision);
+    assert_eq!(Vec::from_iter(revisions), [0, 1, 0]);
+}
