@@ -548,7 +548,10 @@ mod tests {
         fn batches_survive_the_round_trip(batch in batches()) {
             let bytes = encode(&batch);
             let tenants: usize = batch.tenants().iter().map(tenant_bytes).sum();
-            prop_assert_eq!(bytes.len(), OVERHEAD_BYTES + tenants);
+            let mut packed = Vec::new();
+            batch.items().readings().encode(&mut packed);
+            let readings = if batch.items().readings().is_empty() { 0 } else { packed.len() };
+            prop_assert_eq!(bytes.len(), OVERHEAD_BYTES + tenants + readings);
             prop_assert_eq!(bytes[MAGIC.len()], first_version(batch.items()));
             prop_assert_eq!(decode(&bytes), Ok(batch));
         }

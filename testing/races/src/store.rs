@@ -6,7 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headcount_model::{Decimal, ItemHash, LimitMeasure, MeterQuestion, Scope, TenantItems, TenantName, TotalsOf, Version, ReadingBatch};
+use headcount_model::{
+    Decimal, ItemHash, LimitMeasure, MeterQuestion, ReadingBatch, Scope, TenantItems, TenantName,
+    TotalsOf, Version,
+};
 use headcount_store::disk::sim_disk::SimDisk;
 use headcount_store::disk::{DiskOptions, DiskReader, DiskStore};
 use headcount_store::{Store, StoreReader};

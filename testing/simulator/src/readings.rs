@@ -11,9 +11,9 @@ use crate::cluster::SimCluster;
 use crate::deletions::request;
 use crate::plan::Plan;
 use headcount_checker::READ_TURNS;
+use headcount_model::ReadingBatch;
 use headcount_store::StoreReader;
 use headcount_store::disk::{count_orphans, is_ledger_right};
-use headcount_model::{ReadingBatch};
 
 /// The longest pause between two requests of a client, in milliseconds.
 const PAUSE_MS: u64 = 600;

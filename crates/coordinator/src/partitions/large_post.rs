@@ -30,8 +30,10 @@ const SHORT_ITEMS_MAX: usize = 10_000;
 /// The readings of a post about which the store is asked, and how long it may take to answer.
 const SAMPLE_READINGS: usize = 64;
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(100);
-/// What a lookup on disk counts as. A batch of the default size then takes about 20 ms to commit.
-const LOOKUP_BYTES: usize = 2_560;
+/// The filter of each run errs now and then, which must not cut a post of new readings.
+const MISTAKEN_MAX: usize = SAMPLE_READINGS / 10;
+/// What a lookup on disk counts as. A batch of the default size then takes about 15 ms to commit.
+const LOOKUP_BYTES: usize = 3_584;
 /// The fewest such readings of a part, whatever the size of a batch.
 const LOOKUPS_MIN: usize = 250;
 
@@ -110,8 +112,7 @@ impl PartitionedCoordinator {
                     .sum::<usize>();
             }
         }
-        // A filter errs now and then, and that must not cut a post of new readings.
-        let flushed = if flushed > 1 { flushed } else { 0 };
+        let flushed = if flushed > MISTAKEN_MAX { flushed } else { 0 };
         LOOKUP_BYTES * flushed.min(SAMPLE_READINGS) / SAMPLE_READINGS
     }
 

@@ -29,7 +29,7 @@
 //! | … number of ranges beyond the prefix, at most 1,024; more continue in the next entry | 4 |
 //! | … the ranges, first and last sequence | 16 each |
 //! | keys: groups, at least 1, adjacent for each tenant: length of its name in bytes | 2 |
-//! | … its name, UTF-8: that of a group or [a reading](headcount_model::reading_name) | 1 to 9,475 |
+//! | … its name, UTF-8: of a group or [a reading](headcount_model::reading_name) | 1 to 9,475 |
 //! | … number of hashes, at least 1 | 4 |
 //! | … the hashes, ascending over all groups of the tenant | 12 each |
 //! | end: number of tenants | 8 |
@@ -42,8 +42,8 @@
 //!
 //! All versions have this layout. A version only tells a receiver whether it knows every kind of
 //! group that may follow. Version 7 is only for a store with
-//! [provisional](ReadingBatch::has_provisional) versions, so that a counter of release 0.11 can catch
-//! up during an upgrade.
+//! [provisional](ReadingBatch::has_provisional) versions, so that a counter of release 0.11 can
+//! catch up during an upgrade.
 
 mod decode;
 mod encode;

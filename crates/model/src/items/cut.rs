@@ -134,7 +134,10 @@ mod tests {
 
         #[test]
         fn parts_of_ids_are_light_and_have_each_id_once(
-            groups in prop::collection::vec(("t[a-c]", prop::collection::vec("[a-z]", 1..20)), 1..6),
+            groups in prop::collection::vec(
+                ("t[a-c]", prop::collection::vec("[a-z]", 1..20)),
+                1..6,
+            ),
             weight_max in 1_usize..40,
             parts_max in prop_oneof![1_usize..4, Just(usize::MAX)],
         ) {

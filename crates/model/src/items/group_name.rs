@@ -20,6 +20,7 @@
 //! to skip sightings (docs/adr/0025-sightings.md).
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
 
 use smol_str::{SmolStr, SmolStrBuilder};
@@ -127,7 +128,7 @@ impl GroupKind {
 
 /// The name of a group; cheap to clone. Names of up to 23 bytes are stored inline, without an
 /// allocation, because every item has one.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct GroupName(SmolStr);
 
 impl GroupName {
@@ -283,6 +284,21 @@ impl From<TenantName> for GroupName {
     #[inline]
     fn from(tenant: TenantName) -> Self {
         tenant.0
+    }
+}
+
+// Unlike the order of `SmolStr`, this one is inlined.
+impl Ord for GroupName {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.as_str().cmp(other.as_str())
+    }
+}
+
+impl PartialOrd for GroupName {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 

@@ -18,7 +18,7 @@ pub const LISTED_TENANTS_MAX: usize = 2_000;
 pub struct ListsOf {
     /// The tenants, ascending.
     pub tenants: Vec<TenantSpan>,
-    /// What is listed. The page begins at its tenant and cursor, and its limits are for all tenants.
+    /// What is listed. The page begins at its tenant and cursor, and all tenants share its limits.
     pub list: ListOf,
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::reservation::{has_mark, is_cancellation, is_estimate, may_be_cancellation};
 use super::{Labels, names_in};
-use crate::{ChunkRow, Decimal, amounts};
+use crate::Decimal;
 
 /// The readings that a total counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -64,16 +64,5 @@ impl Subset {
             Self::Positive => (names_in(labels.meters).zip(amounts))
                 .any(|(name, amount)| name == meter && amount > Decimal::ZERO),
         }
-    }
-
-    /// Like [`Self::has_entry`], for a row.
-    #[inline]
-    pub fn has(self, meter: &str, row: &ChunkRow<'_>) -> bool {
-        self.is_all()
-            || self.has_entry(
-                meter,
-                (row.revision, row.labels()),
-                amounts::all(row.amounts),
-            )
     }
 }

@@ -37,23 +37,6 @@ pub struct ReadingSize {
     pub replaces: bool,
 }
 
-impl ReadingSize {
-    #[inline]
-    pub(super) fn of(tenant: CheckedTenant<'_>, row: &ChunkRow<'_>, meters: usize) -> Self {
-        /// The most bytes of the numbers and lengths in an encoded row.
-        const NUMBERS_BYTES: usize = 36;
-        /// Half the memory of a version or a line, excluding labels and amounts.
-        const ROW_BYTES: usize = 80;
-        let labels = tenant.as_str().len() + row.shape.len() + row.texts.len();
-        let id_bytes = row.id.len().max(ITEM_HASH_BYTES);
-        Self {
-            bytes: NUMBERS_BYTES + labels + id_bytes + row.amounts.len(),
-            weight: (1 + meters) * (ROW_BYTES + labels + 2 * row.amounts.len()),
-            replaces: row.is_void() || row.revision > 0,
-        }
-    }
-}
-
 /// The rows of a batch, tenant by tenant.
 pub struct RowsByTenant<'b> {
     /// Ascending, each with its part of `indexes`.
@@ -104,13 +87,19 @@ impl ReadingBatch {
     }
 
     /// All readings, in their order.
+    #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (CheckedTenant<'_>, ChunkRow<'_>)> {
         (0..self.len()).map(|at| self.get(at))
     }
 
     #[inline]
-    pub(super) fn tenant(&self, number: usize) -> CheckedTenant<'_> {
+    fn tenant(&self, number: usize) -> CheckedTenant<'_> {
         CheckedTenant(&self.names[wide(self.tenants.range(number))])
+    }
+
+    #[inline]
+    pub(super) fn tenant_bytes(&self, number: u32) -> &[u8] {
+        &self.names.as_bytes()[wide(self.tenants.range(number as usize))]
     }
 
     /// The distinct tenants, in the order of their first rows.
@@ -160,9 +149,26 @@ impl ReadingBatch {
     pub fn sizes(&self) -> impl Iterator<Item = ReadingSize> {
         let meters = self.chunk.shapes().map(|shape| meters_of(shape).count());
         let meters = SmallVec::<_, 2>::from_iter(meters);
-        (self.iter().zip(self.chunk.slots())).map(move |((tenant, row), slot)| {
-            ReadingSize::of(tenant, &row, meters[slot.shape as usize])
-        })
+        let slots = self.chunk.slots().iter().enumerate();
+        slots.map(move |(at, slot)| self.size(at, meters[slot.shape as usize]))
+    }
+
+    /// The size of a reading that has so many `meters`. Reads no text.
+    #[inline]
+    pub(super) fn size(&self, at: usize, meters: usize) -> ReadingSize {
+        /// The most bytes of the numbers and lengths in an encoded row.
+        const NUMBERS_BYTES: usize = 36;
+        /// Half the memory of a version or a line, excluding labels and amounts.
+        const ROW_BYTES: usize = 80;
+        let slot = &self.chunk.slots()[at];
+        let tenant = self.tenants.range(self.owners[at] as usize);
+        let labels = tenant.len() + self.chunk.shape_bytes(slot.shape).len() + slot.texts.len();
+        let amounts = slot.amounts.len();
+        ReadingSize {
+            bytes: NUMBERS_BYTES + labels + slot.id.len().max(ITEM_HASH_BYTES) + amounts,
+            weight: (1 + meters) * (ROW_BYTES + labels + 2 * amounts),
+            replaces: meters == 0 || slot.revision > 0,
+        }
     }
 
     /// The bytes that it has allocated.
@@ -188,7 +194,7 @@ impl ReadingBatch {
     pub fn push(&mut self, tenant: CheckedTenant<'_>, row: &ChunkRow<'_>) {
         let name = tenant.as_str();
         let previous = self.owners.last().copied();
-        let same = previous.filter(|number| self.tenant(*number as usize).as_str() == name);
+        let same = previous.filter(|number| self.tenant_bytes(*number) == name.as_bytes());
         let owner = same.unwrap_or_else(|| self.tenants.intern(&mut self.names, name) as u32);
         self.owners.push(owner);
         self.chunk.push(row);

@@ -3,7 +3,7 @@
 //! Invariant: the batch equals one that got each reading from [`ReadingBatch::add`].
 
 use super::amounts;
-use crate::{CheckedTenant, ChunkRow, NO_HASH, ReadingBatch, ReadingSize, VersionDraft};
+use crate::{CheckedTenant, ChunkRow, NO_HASH, ReadingBatch, VersionDraft};
 
 /// Collects valid readings, and hashes their ids at the end.
 #[derive(Default)]
@@ -42,11 +42,11 @@ impl ReadingBatchBuilder {
             amounts: &self.amounts,
             ..ChunkRow::void(NO_HASH)
         };
-        self.weight += ReadingSize::of(tenant, &row, version.values.len()).weight;
         self.batch.push(tenant, &row);
+        self.weight += (self.batch.size(self.batch.len() - 1, version.values.len())).weight;
     }
 
-    /// The [weight](ReadingSize::weight) of the readings.
+    /// The [weight](crate::ReadingSize::weight) of the readings.
     pub fn weight(&self) -> usize {
         self.weight
     }

@@ -22,9 +22,9 @@ pub struct Slot {
     pub revision: u64,
     pub count: i64,
     pub is_first: bool,
-    amounts: Range<u32>,
-    id: Range<u32>,
-    texts: Range<u32>,
+    pub(super) amounts: Range<u32>,
+    pub(super) id: Range<u32>,
+    pub(super) texts: Range<u32>,
 }
 
 /// A list of rows, which can be appended to and sorted.
@@ -140,6 +140,12 @@ impl Chunk {
         &self.texts[wide(&slot.texts)]
     }
 
+    /// A text of one of its slots. Cutting a `str` would first read the bytes at both ends.
+    #[inline]
+    pub(super) fn bytes_at(&self, range: &Range<u32>) -> &[u8] {
+        &self.texts.as_bytes()[wide(range)]
+    }
+
     /// The packed amounts of one of its slots.
     #[inline]
     pub fn amounts_of(&self, slot: &Slot) -> &[u8] {
@@ -149,6 +155,12 @@ impl Chunk {
     /// Its distinct shapes.
     pub fn shapes(&self) -> impl ExactSizeIterator<Item = &str> + Clone {
         (0..self.shapes.len()).map(|index| self.shape(index))
+    }
+
+    /// The bytes of the shape with this index.
+    #[inline]
+    pub(super) fn shape_bytes(&self, index: u32) -> &[u8] {
+        self.bytes_at(self.shapes.range(index as usize))
     }
 
     /// The shape with this index.
@@ -199,7 +211,7 @@ impl Chunk {
     #[inline]
     fn index_of(&mut self, shape: &str) -> u32 {
         let previous = self.slots.last().map(|slot| slot.shape);
-        let same = previous.filter(|index| self.shape(*index as usize) == shape);
+        let same = previous.filter(|index| self.shape_bytes(*index) == shape.as_bytes());
         same.unwrap_or_else(|| self.shapes.intern(&mut self.texts, shape) as u32)
     }
 

@@ -42,7 +42,8 @@ impl Dictionary {
     pub(super) fn intern(&mut self, texts: &mut String, text: &str) -> usize {
         let start = texts.len() as u32;
         let found = if self.len() <= LISTED_MAX {
-            self.ranges.iter().position(|at| texts[wide(at)] == *text)
+            let is_same = |at| texts.as_bytes()[wide(at)] == *text.as_bytes();
+            self.ranges.iter().position(is_same)
         } else {
             self.find_in_table(texts, text)
         };

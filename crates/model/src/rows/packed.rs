@@ -38,15 +38,10 @@ impl ReadingBatch {
         let mut tenants = 0;
         let mut shapes = 0;
         for (slot, owner) in chunk.slots().iter().zip(&self.owners) {
-            let shape = chunk.shape(slot.shape as usize);
-            put_entry(
-                out,
-                *owner,
-                &mut tenants,
-                self.tenant(*owner as usize).as_str(),
-            );
+            let shape = chunk.shape_bytes(slot.shape);
+            put_entry(out, *owner, &mut tenants, self.tenant_bytes(*owner));
             put_entry(out, slot.shape, &mut shapes, shape);
-            let id = chunk.id_of(slot);
+            let id = chunk.bytes_at(&slot.id);
             put_text(out, id);
             if id.is_empty() {
                 out.extend_from_slice(&slot.hash.0);
@@ -54,7 +49,7 @@ impl ReadingBatch {
             if !shape.is_empty() {
                 put_varint(out, slot.revision);
                 put_varint(out, slot.time_ms);
-                put_text(out, chunk.texts_of(slot));
+                put_text(out, chunk.bytes_at(&slot.texts));
                 out.extend_from_slice(chunk.amounts_of(slot));
             }
         }
@@ -70,14 +65,14 @@ impl ReadingBatch {
 }
 
 #[inline]
-fn put_text(out: &mut Vec<u8>, text: &str) {
+fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     put_varint(out, text.len() as u64);
-    out.extend_from_slice(text.as_bytes());
+    out.extend_from_slice(text);
 }
 
 /// Appends the number of an entry, and its text unless it is among the `known` ones.
 #[inline]
-fn put_entry(out: &mut Vec<u8>, number: u32, known: &mut u32, text: &str) {
+fn put_entry(out: &mut Vec<u8>, number: u32, known: &mut u32, text: &[u8]) {
     put_varint(out, number.into());
     if number == *known {
         put_text(out, text);

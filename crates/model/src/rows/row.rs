@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 
 use super::amounts;
 use crate::reading::split_at;
-use crate::{Decimal, ItemHash, Labels, Precedence, Version, names_in, texts_in};
+use crate::{Decimal, ItemHash, Labels, Precedence, Subset, Version, names_in, texts_in};
 
 /// The hash of rows that have none, or whose hash is not computed yet.
 pub const NO_HASH: ItemHash = ItemHash([0; _]);
@@ -45,6 +45,15 @@ pub struct ChunkRow<'c> {
     pub count: i64,
     /// Whether a store has found the row to be the first version of its id.
     pub is_first: bool,
+}
+
+impl Subset {
+    /// Like [`Self::has_entry`], for a row.
+    #[inline]
+    pub fn has(self, meter: &str, row: &ChunkRow<'_>) -> bool {
+        let entry = || (row.revision, row.labels());
+        self.is_all() || self.has_entry(meter, entry(), amounts::all(row.amounts))
+    }
 }
 
 impl<'c> ChunkRow<'c> {

@@ -23,12 +23,11 @@
 //!
 //! Summaries have neither ids nor hashes.
 
-use std::iter::repeat_n;
 use std::ops::Range;
 
 use super::ChunkKind;
 use super::dimensions::{Column, SplitChunk};
-use super::numbers::{self, Short, length, put_bytes};
+use super::numbers::{self, Short, filled, length, put_bytes};
 use super::texts::{TextEncoder, Texts};
 use crate::util::bytes::ByteCursor;
 use headcount_model::{
@@ -219,7 +218,7 @@ impl FixedColumns {
             times_ms: take_times(cursor, rows, kind)?,
             revisions: numbers::take(cursor, rows)?,
             counts: numbers::take_as(cursor, rows, signed)?,
-            are_first: Short::from_iter(repeat_n(false, rows)),
+            are_first: filled(false, rows),
         };
         if kind == ChunkKind::Line {
             for (count, is_first) in fixed.counts.iter_mut().zip(&mut fixed.are_first) {

@@ -3,12 +3,10 @@
 //! Invariant: a column has one code for each row whose shape has the name, in row order. So the
 //! columns' total size does not depend on the number of different names.
 
-use std::iter::repeat_n;
-
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
-use super::numbers::{SHORT_ROWS_MAX, Short};
+use super::numbers::{SHORT_ROWS_MAX, Short, filled};
 use headcount_model::{Chunk, DIMENSIONS_MAX, names_of, texts_in};
 
 /// For each shape, the columns of its dimensions.
@@ -35,8 +33,8 @@ impl<'s> Schema<'s> {
 
     /// The number of rows in each column, given the shape of each row.
     pub(super) fn lengths(&self, shape_of_rows: impl Iterator<Item = usize>) -> Short<usize> {
-        let mut rows = Short::from_iter(repeat_n(0, self.columns_of.len()));
-        let mut lengths = Short::from_iter(repeat_n(0, self.names.len()));
+        let mut rows = filled(0, self.columns_of.len());
+        let mut lengths = filled(0, self.names.len());
         shape_of_rows.for_each(|shape| rows[shape] += 1);
         for (columns, rows) in self.columns_of.iter().zip(rows) {
             columns.iter().for_each(|column| lengths[*column] += rows);

@@ -7,17 +7,9 @@
 
 use std::hash::BuildHasher;
 
-use hashbrown::hash_table::Entry;
-use hashbrown::{DefaultHashBuilder, HashTable};
+use hashbrown::DefaultHashBuilder;
 
 use headcount_model::{VALUES_MAX, Version};
-
-/// A meter, by the index of a version and its index among that version's meters.
-#[derive(Clone, Copy)]
-struct Place {
-    version: u32,
-    meter: u32,
-}
 
 /// A set of a version's meters: a bit for each index.
 type MeterSet = u16;
@@ -26,31 +18,29 @@ const _: () = assert!(VALUES_MAX <= MeterSet::BITS as usize);
 /// For each of `versions`, the meters in which it counts. None may be a void.
 pub(crate) fn counting_meters(versions: &[Version]) -> Vec<MeterSet> {
     let hasher = DefaultHashBuilder::default();
-    let name = |place: &Place| {
-        let mut meters = versions[place.version as usize].meters();
-        meters.nth(place.meter as usize).unwrap_or_default()
-    };
-    let meters = versions.iter().map(|version| version.meters().count());
-    let mut winners = HashTable::<Place>::with_capacity(meters.sum());
+    // A *place* has the hash of a meter's name, the index of a version, and the meter's index in
+    // that version. Sorting such numbers costs a fraction of a hash table's cache misses.
+    let version_of = |place: &u64| (*place as u32 / MeterSet::BITS) as usize;
+    let meter_of = |place: &u64| *place as u32 % MeterSet::BITS;
+    let mut places = Vec::new();
     let mut counting = vec![0; versions.len()];
     for (index, version) in (0..).zip(versions) {
         for (at, meter) in (0..MeterSet::BITS).zip(version.meters()) {
-            let own = Place {
-                version: index,
-                meter: at,
-            };
-            let rehash = |place: &Place| hasher.hash_one(name(place));
-            match winners.entry(hasher.hash_one(meter), |it| name(it) == meter, rehash) {
-                Entry::Vacant(vacant) => _ = vacant.insert(own),
-                Entry::Occupied(rival) if *version >= versions[rival.get().version as usize] => {
-                    continue;
-                }
-                Entry::Occupied(mut rival) => {
-                    let loser = std::mem::replace(rival.get_mut(), own);
-                    counting[loser.version as usize] &= !(1 << loser.meter);
-                }
-            }
+            let own = index * MeterSet::BITS + at;
+            places.push(hasher.hash_one(meter) << u32::BITS | u64::from(own));
             counting[index as usize] |= 1 << at;
+        }
+    }
+    places.sort_unstable();
+    let name = |place: &u64| (versions[version_of(place)].meters()).nth(meter_of(place) as usize);
+    let alike = places.chunk_by_mut(|one, next| one >> u32::BITS == next >> u32::BITS);
+    for alike in alike.filter(|alike| alike.len() > 1) {
+        alike.sort_by_key(name);
+        for rivals in alike.chunk_by(|one, next| name(one) == name(next)) {
+            let winner = rivals.iter().min_by_key(|it| &versions[version_of(it)]);
+            for loser in rivals.iter().filter(|place| Some(*place) != winner) {
+                counting[version_of(loser)] &= !(1 << meter_of(loser));
+            }
         }
     }
     counting

@@ -7,8 +7,6 @@
 //! numbers have width 0. If an outlier makes LEB128 shorter, the width is 255 and the differences
 //! are LEB128. The reader knows the number of values.
 
-use std::iter::repeat_n;
-
 use smallvec::SmallVec;
 
 use crate::util::bytes::ByteCursor;
@@ -18,6 +16,15 @@ use headcount_model::put_varint;
 /// allocating their columns would cost more than decoding them.
 pub(crate) type Short<T> = SmallVec<T, SHORT_ROWS_MAX>;
 pub(super) const SHORT_ROWS_MAX: usize = 8;
+
+/// A column of equal values. Collecting them would push one after the other.
+#[inline]
+pub(super) fn filled<T: Copy>(value: T, rows: usize) -> Short<T> {
+    match [value; SHORT_ROWS_MAX].get(..rows) {
+        Some(few) => few.into(),
+        None => vec![value; rows].into(),
+    }
+}
 
 /// The widest packed number: with the bits of an unfinished byte, it must fit in a `u64`.
 const WIDTH_MAX: u32 = 56;
@@ -61,7 +68,7 @@ pub(super) fn take_as<T: Copy>(
     convert: impl Fn(u64) -> T,
 ) -> Option<Short<T>> {
     let least = cursor.varint()?;
-    let mut numbers = Short::from_iter(repeat_n(convert(least), count));
+    let mut numbers = filled(convert(least), count);
     match cursor.u8()? {
         0 => {}
         VARINTS => {

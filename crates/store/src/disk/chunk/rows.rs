@@ -3,12 +3,11 @@
 //!
 //! Invariant: no input causes a panic. A lookup finds the rows that a merge would find.
 
-use std::iter::repeat_n;
 use std::ops::{Range, RangeInclusive};
 
 use super::codec::{Columns, Decoder, FixedColumns, decode_dimension, is_legacy};
 use super::dimensions::{ColumnsOf, Schema};
-use super::numbers::{Short, take_bytes};
+use super::numbers::{Short, filled, take_bytes};
 use super::texts::Texts;
 use super::{ChunkKind, ID_BYTES_MAX, legacy};
 use crate::util::bytes::ByteCursor;
@@ -47,7 +46,7 @@ impl AllColumns {
             dimensions.push(decode_dimension(take_bytes(cursor)?, rows)?);
         }
         let mut ids = None;
-        let mut hashes = Short::from_iter(repeat_n(NO_HASH, rows));
+        let mut hashes = filled(NO_HASH, rows);
         if with_ids {
             let ids = ids.insert(Texts::take(cursor, rows, ID_BYTES_MAX)?);
             for (_, hash) in ids.iter().zip(&mut hashes).filter(|(id, _)| id.is_empty()) {
@@ -89,7 +88,7 @@ impl AllColumns {
     ) -> Option<&'p [u8]> {
         let fixed = &self.fixed;
         let mut texts = String::with_capacity(128);
-        let mut passed = Short::from_iter(repeat_n(0, self.dimensions.len()));
+        let mut passed = filled(0, self.dimensions.len());
         let mut next = 0;
         for at in rows {
             let skipped = std::mem::replace(&mut next, at + 1)..at;

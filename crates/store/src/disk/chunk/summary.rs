@@ -18,6 +18,7 @@
 //! | amounts | each [`Field`] of each meter |
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
@@ -107,6 +108,18 @@ pub(crate) struct SummaryRange {
 }
 
 impl SummaryRange {
+    /// Lines within `times` that have no summary, as in a memtable.
+    pub(crate) fn of_unsummed(times: &Range<u64>, is_positive: bool) -> Self {
+        Self {
+            first_ms: times.start,
+            last_ms: times.end.saturating_sub(1),
+            detail: Detail::Nothing,
+            is_positive,
+            has_digests: false,
+            is_unmarked: false,
+        }
+    }
+
     /// Decodes the range from the time and the revision of a summary row.
     #[inline]
     pub(crate) fn of(time_ms: u64, revision: u64) -> Self {

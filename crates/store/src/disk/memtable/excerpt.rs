@@ -9,7 +9,7 @@ use super::pages::{Pages, Selection};
 use super::tenant_rows::TenantLines;
 use crate::disk::chunk::ChunkKind;
 use crate::disk::run::row_merge::RowBuffer;
-use crate::disk::run::section::shape_key;
+use crate::disk::run::section::put_shape_key;
 use crate::util::search::partition_point_near;
 use headcount_model::{TenantName, put_signed};
 
@@ -109,11 +109,12 @@ impl Excerpt {
     /// The shape rows of `meter`, or of all meters for `None`.
     pub(crate) fn shape_rows(&self, meter: Option<&str>) -> RowBuffer {
         let mut rows = RowBuffer::default();
+        let mut key = Vec::new();
         for own in &self.tenants {
             let first = rows.len();
             for (its, names, count) in own.lines.meters(&self.pages) {
                 if meter.is_none_or(|meter| meter == its) {
-                    let key = shape_key(own.name.as_str(), its, names);
+                    put_shape_key(&mut key, own.name.as_str(), its, names);
                     rows.push(&key, |value| put_signed(value, count.into()));
                 }
             }

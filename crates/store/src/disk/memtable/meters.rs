@@ -22,8 +22,9 @@ use headcount_model::{
     TenantName, TenantSpan,
 };
 
-/// The memory of a tenant, including its entry in an excerpt but not its name.
-const TENANT_BYTES: usize = 224;
+/// The memory of a tenant, excluding its name. That counts half of its entry in an excerpt, because
+/// only one of the two memtables is being flushed.
+const TENANT_BYTES: usize = 176;
 /// The memory of a line besides its row: its number, and its pointer while a flush sorts them.
 const LINE_BYTES: usize = 2 * size_of::<u32>() + sorter::RECORD_BYTES;
 /// The same for a record, with its key while a flush sorts them.
@@ -71,7 +72,7 @@ impl TenantWriter<'_> {
         let number = self.push(row, LINE_BYTES);
         let rows = &mut *self.rows;
         if row.is_first {
-            rows.index.insert_first((self.own.number, row.hash), number);
+            rows.index.queue_first((self.own.number, row.hash), number);
         }
         (self.own.lines).push(
             (&rows.pages, number),
@@ -131,12 +132,14 @@ impl Meters {
             let mut writer = self.writer(tenant.into());
             rows.for_each(|at| writer.push_line(&lines.chunk().row(at)));
         }
+        self.rows.index.insert_queued();
     }
 
     /// Adds a change to the lines and the records.
     pub(crate) fn apply(&mut self, change: &RecordChange) {
         let mut writer = self.writer(change.tenant.clone());
         change.each_line(|line| writer.push_line(line));
+        self.rows.index.insert_queued();
         if !change.is_first() {
             self.keep(change);
         }
@@ -170,7 +173,7 @@ impl Meters {
         let name_bytes = tenant.as_str().len();
         let number = self.tenants.len() as u32;
         let own = self.tenants.entry(tenant).or_insert_with(|| {
-            self.rows.other_bytes += TENANT_BYTES + 2 * name_bytes;
+            self.rows.other_bytes += TENANT_BYTES + name_bytes;
             self.rows.run_bytes += Section::ALL.len() * (RUN_ROW_BYTES + name_bytes);
             TenantRows {
                 number,
@@ -193,6 +196,7 @@ impl Meters {
             for lines in newer.lines.sorted(pages) {
                 lines.rows().for_each(|row| writer.push_line(&row));
             }
+            writer.rows.index.insert_queued();
             for number in &newer.records {
                 writer.push_record(&pages.row(*number));
             }

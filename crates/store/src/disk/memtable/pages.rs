@@ -77,6 +77,15 @@ impl Pages {
         page.shape(page.slots()[at].shape as usize)
     }
 
+    #[inline]
+    pub(super) fn have_same_shape(&self, one: u32, other: u32) -> bool {
+        if one as usize / PAGE_ROWS == other as usize / PAGE_ROWS {
+            self.slot(one).shape == self.slot(other).shape
+        } else {
+            self.shape(one) == self.shape(other)
+        }
+    }
+
     /// Some rows, in the order of `numbers`.
     pub(super) fn select<'p>(&'p self, numbers: impl Into<Cow<'p, [u32]>>) -> Selection<'p> {
         Selection {
@@ -120,6 +129,11 @@ impl<'p> Selection<'p> {
 
     pub(crate) fn rows(&self) -> impl Iterator<Item = ChunkRow<'p>> {
         self.numbers.iter().map(|number| self.pages.row(*number))
+    }
+
+    /// Whether no line is negative.
+    pub(crate) fn is_positive(&self) -> bool {
+        (self.numbers.iter()).all(|number| self.pages.slot(*number).count > 0)
     }
 
     /// The part of these sorted lines that is within `times`.

@@ -35,6 +35,7 @@ fn spread(digest: u32) -> u64 {
 #[derive(Default)]
 pub(super) struct RecordIndex {
     table: HashTable<Entry>,
+    queued: Vec<Entry>,
     hasher: DefaultHashBuilder,
     /// The further rows of ids that have [`NARROW_ROWS_MAX`] in the table. A hash table would probe
     /// all rows of an id to add one.
@@ -52,21 +53,32 @@ impl RecordIndex {
         self.hasher.hash_one((tenant, block::number(hash))) as u32
     }
 
-    /// Adds the first row of an id.
+    /// Notes the first row of an id for [`Self::insert_queued`], which must precede any other call.
     #[inline]
-    pub(super) fn insert_first(&mut self, id: Id, row: u32) {
-        let entry = Entry {
-            tenant: id.0,
-            digest: self.digest(id),
+    pub(super) fn queue_first(&mut self, id: Id, row: u32) {
+        let tenant = id.0;
+        let digest = self.digest(id);
+        self.queued.push(Entry {
+            tenant,
+            digest,
             row,
-        };
-        (self.table).insert_unique(spread(entry.digest), entry, |it| spread(it.digest));
+        });
+    }
+
+    /// Adds the queued rows. In a loop of its own, their cache misses overlap.
+    pub(super) fn insert_queued(&mut self) {
+        let hash = |entry: &Entry| spread(entry.digest);
+        self.table.reserve(self.queued.len(), hash);
+        for entry in std::mem::take(&mut self.queued) {
+            self.table.insert_unique(hash(&entry), entry, hash);
+        }
     }
 
     /// Adds any row of an id.
     pub(super) fn insert(&mut self, pages: &Pages, id: Id, row: u32) {
         if self.narrow_rows(pages, id).count() < NARROW_ROWS_MAX {
-            self.insert_first(id, row);
+            self.queue_first(id, row);
+            self.insert_queued();
         } else {
             self.overflow.insert((id, row));
         }

@@ -14,14 +14,14 @@ use smallvec::SmallVec;
 
 use super::pages::{Pages, Selection};
 use crate::disk::chunk::ChunkKind;
-use headcount_model::{has_mark, meters_of, names_in};
+use headcount_model::{has_mark, names_in};
 
 /// The lines of a sorted list. Tests reach many lists.
 pub(crate) const LIST_LINES: usize = if cfg!(test) { 16 } else { 256 };
 /// The memory of a counted shape, excluding its text.
 const SHAPE_BYTES: usize = 64;
-/// The bytes that a shape adds to a flush per meter, excluding its text and the tenant's name.
-const SHAPE_ROW_BYTES: usize = 48;
+/// The bytes of a shape's row in a flush, excluding its names.
+const SHAPE_ROW_BYTES: usize = 32;
 
 /// [`LIST_LINES`] lines, sorted by time and hash.
 #[derive(Clone)]
@@ -44,14 +44,16 @@ pub(super) struct TenantLines {
     open: SmallVec<u32, 4>,
 }
 
-/// The bytes that a tenant's shape takes in memory and in a flush.
+/// The bytes of the rows that a flush makes of a tenant's shape: one for each meter.
 fn shape_bytes(shape: &str, name_bytes: usize) -> usize {
-    SHAPE_BYTES + meters_of(shape).count() * (SHAPE_ROW_BYTES + shape.len() + name_bytes)
+    let (meters, names) = shape.split_once('/').unwrap_or_default();
+    let rows = 1 + meters.bytes().filter(|byte| *byte == b',').count();
+    meters.len() + rows * (SHAPE_ROW_BYTES + names.len() + name_bytes)
 }
 
 /// Each series of adjacent lines that have the same shape, with its signed count.
 fn series<'p>(pages: &'p Pages, lines: &[u32]) -> impl Iterator<Item = (&'p str, i64)> {
-    let alike = lines.chunk_by(|one, next| pages.shape(*one) == pages.shape(*next));
+    let alike = lines.chunk_by(|one, next| pages.have_same_shape(*one, *next));
     alike.map(|alike| {
         let counts = alike.iter().map(|number| pages.slot(*number).count);
         (pages.shape(alike[0]), counts.sum())
@@ -68,26 +70,25 @@ impl TenantLines {
         name_bytes: usize,
         shapes_bytes: &mut usize,
     ) {
-        let shape = pages.shape(number);
-        if (self.open.last()).is_none_or(|last| pages.shape(*last) != shape) {
-            *shapes_bytes += shape_bytes(shape, name_bytes);
+        if (self.open.last()).is_none_or(|last| !pages.have_same_shape(*last, number)) {
+            *shapes_bytes += shape_bytes(pages.shape(number), name_bytes);
         }
         self.open.push(number);
         if self.open.len() == LIST_LINES {
-            *shapes_bytes -= self.sort_open(pages, name_bytes);
+            self.sort_open(pages, name_bytes, shapes_bytes);
         }
     }
 
-    /// Turns the open lines into a sorted list. Returns the bytes of the shapes that were known.
-    fn sort_open(&mut self, pages: &Pages, name_bytes: usize) -> usize {
+    /// Turns the open lines into a sorted list.
+    fn sort_open(&mut self, pages: &Pages, name_bytes: usize, shapes_bytes: &mut usize) {
         let sorted = Arc::make_mut(self.sorted.get_or_insert_default());
-        let mut known_bytes = 0;
         for (shape, count) in series(pages, &self.open) {
             if let Some(known) = sorted.shapes.get_mut(shape) {
                 *known += count;
-                known_bytes += shape_bytes(shape, name_bytes);
+                *shapes_bytes -= shape_bytes(shape, name_bytes);
             } else {
                 sorted.shapes.insert(shape.into(), count);
+                *shapes_bytes += SHAPE_BYTES + shape.len();
             }
         }
         let numbers = Arc::<[u32]>::from(pages.sorted(&self.open, ChunkKind::Line).numbers);
@@ -95,7 +96,6 @@ impl TenantLines {
         let times_ms = first_ms..last_ms + 1;
         sorted.lists.push(SortedList { times_ms, numbers });
         self.open.clear();
-        known_bytes
     }
 
     fn lists(&self) -> &[SortedList] {

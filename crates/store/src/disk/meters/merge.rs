@@ -299,15 +299,22 @@ impl<'r> ChunkMerge<'r> {
         self.places.clear();
         while let Some(mut top) = self.heap.peek_mut().filter(|top| top.0.0 == present) {
             let cursor = &mut self.cursors[top.0.1];
-            self.places.push(Place {
-                cursor: top.0.1,
-                at: cursor.at,
-            });
-            cursor.at = match self.order {
-                Order::Asc => cursor.at + 1,
-                Order::Desc => cursor.at.wrapping_sub(1),
+            // An id with many meters has many rows, which need not pass the heap one by one.
+            let next = loop {
+                self.places.push(Place {
+                    cursor: top.0.1,
+                    at: cursor.at,
+                });
+                cursor.at = match self.order {
+                    Order::Asc => cursor.at + 1,
+                    Order::Desc => cursor.at.wrapping_sub(1),
+                };
+                match cursor.rank(self.kind, self.order) {
+                    Some(next) if next == present => {}
+                    next => break next,
+                }
             };
-            match (cursor.rank(self.kind, self.order), cursor.reader) {
+            match (next, cursor.reader) {
                 (Some(next), Some(reader)) if next < present => {
                     return Err(self.readers[reader].bad_chunk());
                 }
@@ -323,9 +330,10 @@ impl Cursor<'_> {
     /// The rank of the next row; `None` if the chunk is exhausted.
     #[inline]
     fn rank(&self, kind: ChunkKind, order: Order) -> Option<SortKey> {
-        self.rows
-            .contains(&self.at)
-            .then(|| rank(self.source.key(kind, self.at), order))
+        if !self.rows.contains(&self.at) {
+            return None;
+        }
+        Some(rank(self.source.key(kind, self.at), order))
     }
 }
 

@@ -242,7 +242,9 @@ impl<'r> Pass<'_, 'r> {
     fn read_memory(&mut self, excerpt: &'r Excerpt) -> Result<(), ReadStop> {
         let times = self.times.clone();
         for lines in excerpt.lines_within(self.tenant, &times) {
+            let range = SummaryRange::of_unsummed(&times, lines.is_positive());
             match &mut self.defer {
+                _ if (self.access)(range, &[]) == Access::Skip => {}
                 Some(defer) => defer(Piece::InMemory(lines, times.clone()))?,
                 None => self.read_chunk(&lines.to_chunk(), &times)?,
             }

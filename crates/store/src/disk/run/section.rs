@@ -80,9 +80,21 @@ pub(crate) fn tenant_of(key: &[u8]) -> &[u8] {
 
 /// The key of the shape row for a tenant, a meter and a list of dimension names.
 pub(crate) fn shape_key(tenant: &str, meter: &str, names: &str) -> Vec<u8> {
-    let mut key = Section::Shapes.prefix(&[tenant, meter]);
-    key.extend_from_slice(names.as_bytes());
+    let mut key = Vec::new();
+    put_shape_key(&mut key, tenant, meter, names);
     key
+}
+
+/// Overwrites `key` with a [`shape_key`].
+#[inline]
+pub(crate) fn put_shape_key(key: &mut Vec<u8>, tenant: &str, meter: &str, names: &str) {
+    key.clear();
+    key.push(Section::Shapes as u8);
+    for part in [tenant, meter] {
+        key.extend_from_slice(part.as_bytes());
+        key.push(SEPARATOR);
+    }
+    key.extend_from_slice(names.as_bytes());
 }
 
 /// The keys of the shape rows that count a line whose shape is `meters/names`.
