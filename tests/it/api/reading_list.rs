@@ -2,10 +2,12 @@
 //!
 //! Invariant: a list adds up to the sum and the count of its period.
 
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::meters::{pages, post, reading};
-use crate::node::{Node, items};
+use crate::node::{ApiResponse, Node, items, run};
+use crate::security::keys::add;
 
 /// The entries of all pages.
 pub(crate) async fn listed(node: &Node, tenant: &str, query: &str) -> Vec<Value> {
@@ -125,4 +127,70 @@ async fn a_reading_without_its_id_gains_it_from_any_repeat() {
     let entries = listed(&node, "a", "").await;
     assert_eq!(ids(&entries), json!(["0", "1", null]));
     assert!(entries.iter().all(|entry| entry["values"]["cost"] == "5"));
+}
+
+/// The entries of all pages of `GET /readings`, each with its tenant.
+async fn all_listed(node: &Node, query: &str, key: &str) -> Vec<(String, Value)> {
+    let mut all = Vec::new();
+    for page in pages(node, &format!("/readings?{query}"), key).await {
+        assert_eq!(page["exact"], true);
+        for own in page["tenants"].as_array().expect("tenants") {
+            let tenant = own["tenant"].as_str().expect("a name");
+            let entries = own["readings"].as_array().expect("entries").iter();
+            all.extend(entries.map(|entry| (tenant.to_owned(), entry.clone())));
+        }
+    }
+    all
+}
+
+#[tokio::test]
+async fn the_list_of_all_tenants_has_the_list_of_each() {
+    for flags in [["--partitions", "1"], ["--partitions", "3"]] {
+        let mut node = Node::start(&flags);
+        let tenants = ["a", "eu-1", "eu-2", "eu-3", "gone", "voided", "z"];
+        let of = |first: u64| {
+            let each = (1..).zip(tenants).flat_map(|(size, tenant)| {
+                (first..first + size).map(move |id| reading(tenant, id, 1 + id % 4, id, "s"))
+            });
+            each.collect()
+        };
+        post(&node, "/readings", of(0)).await;
+        // A backup flushes, so the later readings meet these in runs.
+        let backup = tempfile::tempdir().expect("a directory");
+        let to = backup.path().to_str().expect("UTF-8");
+        assert!(
+            run(&["backup", "--to", to, "--url", node.url()])
+                .status
+                .success()
+        );
+        post(&node, "/readings", of(3)).await;
+        post(&node, "/readings/voids", items("voided", 0, 9)).await;
+        let erased = ApiResponse::of(node.request(Method::DELETE, "/tenants/gone")).await;
+        assert!(erased.status.is_success(), "{}", erased.text);
+        for query in [
+            "limit=1",
+            "limit=4&order=desc",
+            "from=2025-05-03",
+            "limit=5&prefix=eu-",
+        ] {
+            let (own_query, prefix) = query.split_once("&prefix=").unwrap_or((query, ""));
+            let mut expected = Vec::new();
+            for tenant in tenants
+                .iter()
+                .filter(|it| it.starts_with(prefix) && **it != "gone")
+            {
+                let entries = listed(&node, tenant, own_query).await.into_iter();
+                expected.extend(entries.map(|entry| ((*tenant).to_owned(), entry)));
+            }
+            assert!(expected.len() > 10);
+            assert_eq!(all_listed(&node, query, "").await, expected, "{query}");
+        }
+        let some = ["--scope=read", "--prefix=eu-", "--tenant=z", "--tenant=b"];
+        let key = add(node.data_dir(), "some", &some);
+        node.kill_and_restart(&flags);
+        let mut shown = all_listed(&node, "limit=3", &key).await;
+        shown.dedup_by(|one, next| one.0 == next.0);
+        let shown = Vec::from_iter(shown.iter().map(|(tenant, _)| &**tenant));
+        assert_eq!(shown, ["eu-1", "eu-2", "eu-3", "z"]);
+    }
 }

@@ -37,7 +37,9 @@ async fn commands_that_have_begun_outlast_an_outage_and_say_so() {
     let node = Node::start(&[]);
     let dir = TempDir::new().unwrap();
     let reading = json!({"tenant": "a", "id": 1, "time": 1_747_213_200, "values": {"m": 1}});
-    post(&node, "/readings", reading).await;
+    let mut second = reading.clone();
+    second["id"] = json!(2);
+    post(&node, "/readings", json!([reading, second])).await;
     let run = |command: &String| {
         let url = node.url().to_owned();
         let began = OnceLock::new();
@@ -45,7 +47,7 @@ async fn commands_that_have_begun_outlast_an_outage_and_say_so() {
             if earlier > 0 && began.get_or_init(Instant::now).elapsed() < OUTAGE {
                 return answer("503 X", "", "");
             }
-            // Pages of one tenant make `export` ask again.
+            // Pages of one entry make `export` and `readings` ask again.
             exchange(&url, &line.replace("limit=10000", "limit=1"), body)
         });
         let ran = at(&relay.url, command);

@@ -147,3 +147,18 @@ async fn ids_are_looked_up_together_if_their_meters_make_the_url_too_long() {
     let mut lookups = requests.iter().filter(|(line, _)| line.contains("/by-id?"));
     assert!(lookups.all(|(line, _)| line.matches("&id=").count() == 2));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn small_tenants_take_no_request_each() {
+    let node = Node::start(&["--partitions", "2"]);
+    let books = Books::new();
+    let all = (0..1_200).map(|id| reading(&format!("t{}", id % 600), id, "05-10", 1, 0));
+    post(&node, "/readings", all.collect()).await;
+    let sent = requests(&node, &books, MAY);
+    assert!(sent.len() <= 15, "{sent:?}");
+    assert_eq!(books.csv().len(), 1 + 600);
+    assert_eq!(
+        books.billed("t599"),
+        by_value(&listed(&node, "t599", "").await)
+    );
+}
