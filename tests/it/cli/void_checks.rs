@@ -271,7 +271,7 @@ fn tenants_that_share_ids_are_looked_up_together_and_apart() {
     // A backup flushes, so that ids are found in runs and in memory.
     user.ok("backup --to backup");
     user.types(&format!("load {flags}"), &format!("{header}{}", rows(2)));
-    let void = &format!("void {flags}");
+    let void = &format!("void --readings {flags}");
     let right = format!("{header}{}{}", rows(1), rows(2));
     refuses(&user, void, &format!("{right}{}", row(7, 3)), "t7");
     refuses(&user, void, &right.replace("Z,82\n", "Z,72\n"), "t8");

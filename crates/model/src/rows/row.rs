@@ -12,16 +12,31 @@ use crate::{Decimal, ItemHash, Labels, Precedence, Subset, Version, names_in, te
 /// The hash of rows that have none, or whose hash is not computed yet.
 pub const NO_HASH: ItemHash = ItemHash([0; _]);
 
+/// Splits a shape into its meters and its dimension names. A reading may have 16 long meters, so
+/// the search is vectorized.
+#[inline]
+pub fn split_shape(shape: &str) -> (&str, &str) {
+    let at = memchr::memchr(b'/', shape.as_bytes());
+    at.map_or(("", ""), |at| (&shape[..at], &shape[at + 1..]))
+}
+
 /// The meters of a shape.
 #[inline]
 pub fn meters_of(shape: &str) -> impl Iterator<Item = &str> + Clone {
-    names_in(split_at(shape, b'/').unwrap_or_default().0)
+    names_in(split_shape(shape).0)
+}
+
+/// The number of [`meters_of`] a shape.
+#[inline]
+pub fn meter_count(shape: &str) -> usize {
+    let (meters, _) = split_shape(shape);
+    memchr::memchr_iter(b',', meters.as_bytes()).count() + usize::from(!meters.is_empty())
 }
 
 /// The dimension names of a shape.
 #[inline]
 pub fn names_of(shape: &str) -> impl Iterator<Item = &str> + Clone {
-    names_in(split_at(shape, b'/').unwrap_or_default().1)
+    names_in(split_shape(shape).1)
 }
 
 /// A row of a [`Chunk`](crate::Chunk).

@@ -31,7 +31,7 @@ use super::numbers::{self, Short, filled, length, put_bytes};
 use super::texts::{TextEncoder, Texts};
 use crate::util::bytes::ByteCursor;
 use headcount_model::{
-    Chunk, DIMENSION_BYTES_MAX, STORED_DIMENSIONS_MAX, Slot, VERSION_BYTES_MAX, meters_of,
+    Chunk, DIMENSION_BYTES_MAX, STORED_DIMENSIONS_MAX, Slot, VERSION_BYTES_MAX, meter_count,
     names_of, put_varint,
 };
 
@@ -231,7 +231,7 @@ impl FixedColumns {
 
     /// For each shape, the number of amounts in a row.
     pub(super) fn amounts_per_row(&self, kind: ChunkKind) -> Short<usize> {
-        let amounts = |shape| meters_of(shape).count() * kind.amounts_per_meter();
+        let amounts = |shape| meter_count(shape) * kind.amounts_per_meter();
         self.shapes.iter().map(amounts).collect()
     }
 }

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use smallvec::SmallVec;
 
+use super::entries::Entries;
 use headcount_model::{ChunkRow, Horizon, ItemHash, ReadingBatch, TenantName, Version, Versions};
 
 /// See the module documentation.
@@ -21,7 +22,7 @@ pub(crate) struct ReadingRecord {
     /// Whether it has only [the part](super::stored_record) that some readings can change.
     pub(crate) is_partial: bool,
     /// The entries of a wide id that is about to be voided. `versions` then has only a part.
-    pub(super) all_entries: Option<Arc<Vec<Version>>>,
+    pub(super) all_entries: Option<Arc<Entries>>,
 }
 
 impl ReadingRecord {
@@ -102,9 +103,9 @@ impl ReadingRecord {
 
     /// The approximate size of its versions as text, each with the id.
     pub(crate) fn bytes(&self) -> usize {
-        let entries = self.all_entries.iter().flat_map(|all| all.iter());
-        let each = self.versions.unordered().chain(entries);
-        each.map(|version| version.as_str().len() + self.id().len())
+        let each = self.versions.unordered();
+        let each = each.map(|version| version.as_str().len() + self.id().len());
+        each.chain(self.all_entries.iter().map(|all| all.bytes()))
             .sum()
     }
 
@@ -273,6 +274,20 @@ impl RecordChange {
     /// Passes the change's lines to `take`: removed entries with -1, added entries with 1. There
     /// are none before the horizon, where a purge may have removed the line to cancel.
     pub(crate) fn each_line(&self, mut take: impl FnMut(&ChunkRow<'_>)) {
+        if let Some(all) = &self.before.all_entries {
+            debug_assert!(self.after.versions.is_void());
+            return all.each(|entry| {
+                if entry.time_ms >= self.horizon.ms() {
+                    take(&ChunkRow {
+                        hash: self.hash,
+                        id: self.before.id(),
+                        count: -1,
+                        is_first: false,
+                        ..entry
+                    });
+                }
+            });
+        }
         let is_first = self.is_first();
         let mut buffer = Vec::new();
         for (entry, count) in &self.effect().lines {
@@ -290,11 +305,6 @@ impl RecordChange {
     }
 
     fn compare_entries(&self, mut take: impl FnMut(&Version, i64)) {
-        if let Some(all) = &self.before.all_entries {
-            debug_assert!(self.after.versions.is_void());
-            let current = all.iter().filter(|entry| !self.horizon.expires(entry));
-            return current.for_each(|entry| take(entry, -1));
-        }
         let [before, after] = [&self.before, &self.after].map(|record| {
             let mut entries = SmallVec::<_, 1>::from_iter(record.versions.entries());
             entries.retain(|entry| !self.horizon.expires(entry));

@@ -16,10 +16,10 @@ use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 
-use super::entries::entries_of;
+use super::entries::Entries;
 use super::record::ReadingRecord;
 use super::rows::{NARROW_ROWS_MAX, Searchable};
-use headcount_model::{Chunk, ChunkRow, Horizon, ItemHash, Version, meters_of};
+use headcount_model::{Chunk, ChunkRow, Horizon, ItemHash, NO_HASH, Version, meters_of};
 
 /// Rows of a wide id, which share the chunks that they are in.
 #[derive(Clone)]
@@ -135,11 +135,15 @@ impl StoredRecord {
     }
 
     fn with_all_entries(mut self) -> ReadingRecord {
-        let mut versions = Vec::from_iter(self.narrow.versions.unordered().cloned());
-        for rows in &self.wide {
-            rows.each(|row| versions.push(row.version()));
+        let mut all = Chunk::default();
+        let mut buffer = Vec::new();
+        for version in self.narrow.versions.unordered() {
+            all.push(&ChunkRow::new(NO_HASH, "", version, &mut buffer));
         }
-        self.narrow.all_entries = Some(Arc::new(entries_of(&versions)));
+        for rows in &self.wide {
+            rows.each(|row| all.push(row));
+        }
+        self.narrow.all_entries = Some(Arc::new(Entries::of(all)));
         self.narrow
     }
 
@@ -157,6 +161,9 @@ impl StoredRecord {
                 record.add_row(row);
             }
             record.add_id(row.id);
+            if winners.is_empty() {
+                return;
+            }
             let own = candidates.len();
             let mut has_won = false;
             let beats = |at: usize| at < own && row.cmp_versions(&candidates.row(at)).is_lt();

@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 
 use super::pages::{Pages, Selection};
 use crate::disk::chunk::ChunkKind;
-use headcount_model::{has_mark, names_in};
+use headcount_model::{has_mark, meter_count, names_in, split_shape};
 
 /// The lines of a sorted list. Tests reach many lists.
 pub(crate) const LIST_LINES: usize = if cfg!(test) { 16 } else { 256 };
@@ -46,9 +46,8 @@ pub(super) struct TenantLines {
 
 /// The bytes of the rows that a flush makes of a tenant's shape: one for each meter.
 fn shape_bytes(shape: &str, name_bytes: usize) -> usize {
-    let (meters, names) = shape.split_once('/').unwrap_or_default();
-    let rows = 1 + meters.bytes().filter(|byte| *byte == b',').count();
-    meters.len() + rows * (SHAPE_ROW_BYTES + names.len() + name_bytes)
+    let (meters, names) = split_shape(shape);
+    meters.len() + meter_count(shape) * (SHAPE_ROW_BYTES + names.len() + name_bytes)
 }
 
 /// Each series of adjacent lines that have the same shape, with its signed count.
@@ -137,7 +136,7 @@ impl TenantLines {
         let counted = self.sorted.iter().flat_map(|sorted| &sorted.shapes);
         let shapes = counted.map(|(shape, count)| (&**shape, *count));
         (shapes.chain(series(pages, &self.open))).flat_map(|(shape, count)| {
-            let (meters, names) = shape.split_once('/').unwrap_or_default();
+            let (meters, names) = split_shape(shape);
             names_in(meters).map(move |meter| (meter, names, count))
         })
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::merge::MergedRows;
 use super::record_merge::{HashWindow, RecordMerge};
 use crate::disk::chunk::SortKey;
-use crate::disk::chunk::entries::counting_meters;
+use crate::disk::chunk::entries::counting_rows;
 use crate::disk::chunk::record::ReadingRecord;
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
@@ -35,11 +35,10 @@ pub(crate) fn union(rows: MergedRows<'_>) -> ReadingRecord {
 
 /// The rows of the [`union`] of many rows without a void, at a fraction of its cost.
 pub(super) fn wide_union(rows: MergedRows<'_>) -> impl Iterator<Item = ChunkRow<'_>> {
-    let counting = counting_meters(&Vec::from_iter(rows.iter().map(|row| row.version())));
     let ids = rows.iter().map(|row| row.id).filter(|id| !id.is_empty());
     let id = ids.min().unwrap_or_default();
-    let kept = (0..).zip(counting).filter(|(_, meters)| *meters != 0);
-    kept.map(move |(at, _)| ChunkRow { id, ..rows.get(at) })
+    let kept = counting_rows(rows.iter().len(), move |at| rows.get(at));
+    kept.map(move |row| ChunkRow { id, ..row })
 }
 
 /// An iterator over batches of records. It ends after an error.
