@@ -230,8 +230,8 @@ mod sorter;
 pub(crate) mod totals;
 
 pub use backup::{
-    BackupCheck, BackupDir, BackupEncoder, BackupError, BackupLabel, BackupSummary, RestoredDir,
-    StoredBackup,
+    BACKUP_KEYS_FILE, BackupCheck, BackupDir, BackupEncoder, BackupError, BackupLabel,
+    BackupSummary, FollowedDir, RestoredDir, StoreHead, StoredBackup,
 };
 pub use engine::reader::DiskReader;
 pub use engine::recovery::{check_space_to_convert, is_converted_at_start};

@@ -233,7 +233,11 @@ fn is_not_lockable(error: &io::Error) -> bool {
     )
 }
 
-fn locked(done: Result<(), TryLockError>, dir: &Path, what: &Path) -> Result<(), StoreError> {
+pub(crate) fn locked(
+    done: Result<(), TryLockError>,
+    dir: &Path,
+    what: &Path,
+) -> Result<(), StoreError> {
     done.map_err(|error| match error {
         TryLockError::WouldBlock => StoreError::InUse {
             path: dir.to_owned(),

@@ -86,7 +86,7 @@ fn entry_at(file: &File, offset: u64) -> Option<(String, u64)> {
     Some((name, head.content_bytes))
 }
 
-fn read_only<T>() -> io::Result<T> {
+pub(super) fn read_only<T>() -> io::Result<T> {
     Err(io::ErrorKind::ReadOnlyFilesystem.into())
 }
 
@@ -98,7 +98,7 @@ impl Files for Archive {
     fn open(&self, name: &str) -> io::Result<Box<dyn RawFile>> {
         let range = self.members.get(name).ok_or(io::ErrorKind::NotFound)?;
         Ok(Box::new(Member {
-            archive: Arc::clone(&self.file),
+            whole: self.file.clone(),
             range: range.clone(),
         }))
     }
@@ -132,10 +132,10 @@ impl Files for Archive {
     }
 }
 
-/// One file of an archive.
-struct Member {
-    archive: Arc<File>,
-    range: Range<u64>,
+/// A part of a file, read as a file.
+pub(super) struct Member {
+    pub(super) whole: Arc<dyn RawFile>,
+    pub(super) range: Range<u64>,
 }
 
 impl RawFile for Member {
@@ -143,7 +143,7 @@ impl RawFile for Member {
         if offset.saturating_add(bytes.len() as u64) > self.len()? {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        self.archive.read_exact_at(bytes, self.range.start + offset)
+        self.whole.read_at(bytes, self.range.start + offset)
     }
 
     fn len(&self) -> io::Result<u64> {

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use super::index::BackupIndex;
 use super::{BackupError, BackupFile, BackupSummary};
 use crate::StoreError;
-use crate::disk::engine::recovery::recover_backup;
+use crate::disk::engine::recovery::{read_from, recover_backup};
 use crate::disk::engine::shared::recovered::Recovered;
 use crate::disk::engine::shared::{Background, SharedEngine};
 use crate::disk::run::counts::TenantsIter;
@@ -30,13 +30,16 @@ pub(super) fn is_damage(error: &StoreError) -> bool {
     }
 }
 
-/// Opens a backup for reading.
+/// Opens a backup for reading. `files` must show a follower's journal.
 pub(super) fn reader_of(
     files: &Arc<dyn Files>,
     index: &BackupIndex,
     options: DiskOptions,
 ) -> Result<DiskReader, StoreError> {
-    let recovered = recover_backup(files, &index.manifest, &options)?;
+    let recovered = match index.following {
+        Some(_) => read_from(index.manifest.clone(), files, &options, u64::MAX)?.0,
+        None => recover_backup(files, &index.manifest, &options)?,
+    };
     reader(files, recovered, options)
 }
 

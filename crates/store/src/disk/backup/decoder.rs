@@ -170,7 +170,7 @@ impl BackupDecoder {
         }
         let file = BackupFile::of_entry(kind, number);
         let file = file.ok_or(BackupError::Malformed("an entry of an unknown kind"))?;
-        if !index.files().any(|other| other == file) || !self.received.insert(file) {
+        if !index.may_have(file) || !self.received.insert(file) {
             return Err(BackupError::Malformed(
                 "a file that its index does not contain",
             ));

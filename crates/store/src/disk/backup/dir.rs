@@ -10,10 +10,12 @@ use super::check::{check, is_damage};
 use super::decoder::{BackupDecoder, Sink};
 use super::encoder::BackupEncoder;
 use super::index::{self, BackupIndex};
+use super::journal_copy::{self, WithJournal};
 use super::succession::Backup;
-use super::{BackupError, BackupFile, BackupLabel, BackupSummary};
+use super::{BACKUP_KEYS_FILE, BackupError, BackupFile, BackupLabel, BackupSummary};
 use crate::StoreError;
 use crate::disk::DiskOptions;
+use crate::disk::files::manifest::Manifest;
 use crate::disk::run::{Foot, Run};
 use crate::fs::dir_lock::{DirLock, LOCK};
 use crate::fs::open_dir::{Access, OpenDir};
@@ -43,9 +45,7 @@ impl BackupDir {
         let dir = OpenDir::open_or_make(path);
         let dir = dir.map_err(StoreError::io("open or create directory", path))?;
         let files: &dyn Files = &dir;
-        if !files.has(index::NAME)? {
-            refuse_foreign_files(path, &files.names()?)?;
-        }
+        refuse_foreign_files(files)?;
         let hold = DirLock::take(&dir)?;
         // Only now, because another process may just have replaced it.
         let known = match BackupIndex::read(files) {
@@ -75,14 +75,38 @@ impl BackupDir {
     /// # Errors
     /// A file can't be read.
     pub fn label(path: &Path) -> Result<Option<BackupLabel>, BackupError> {
+        Self::label_of(path, None)
+    }
+
+    /// The generations of a follower's backups in the directory `path`, the newest first.
+    pub fn generations(path: &Path) -> Vec<u64> {
+        let Ok(dir) = OpenDir::open(path, Access::ReadOnly) else {
+            return Vec::new();
+        };
+        let generation = |name: &String| BackupIndex::read_named(&dir, name).ok()??.generation();
+        let names = index::names_in(&dir).unwrap_or_default();
+        names.iter().filter_map(generation).collect()
+    }
+
+    /// Like [`Self::label`], for the newest backup of one of the [`Self::generations`].
+    ///
+    /// # Errors
+    /// A file can't be read.
+    pub fn label_of(
+        path: &Path,
+        generation: Option<u64>,
+    ) -> Result<Option<BackupLabel>, BackupError> {
         let dir = match OpenDir::open(path, Access::ReadOnly) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             dir => dir.map_err(StoreError::io("open directory", path))?,
         };
-        let Some(index) = BackupIndex::read(&dir)? else {
+        let files: Arc<dyn Files> = Arc::new(dir);
+        let Some(mut index) = BackupIndex::read_of(&*files, generation)? else {
             return Ok(None);
         };
-        let mut origin = origin::read(&dir)?;
+        let last = WithJournal::of(&files, &index).and_then(|journal| journal.last());
+        index.taken_at_ms = (index.taken_at_ms).max(last.map_or(0, |head| head.as_of_ms));
+        let mut origin = origin::read(&*files)?;
         // A crash or an earlier release may have replaced the index but not the origin, and a
         // backup with different items needs a different epoch.
         if let Some(restored) = origin
@@ -90,6 +114,10 @@ impl BackupDir {
             .and_then(|file| file.origin.restored.as_mut())
         {
             restored.epoch.0 ^= u128::from(index.taken_at_ms) << 64;
+            if let Some(head) = last {
+                restored.epoch.0 ^= u128::from(head.next_commit);
+                restored.taken_at_ms = index.taken_at_ms;
+            }
         }
         Ok(Some(index.label().with_origin(origin)))
     }
@@ -112,28 +140,7 @@ impl BackupDir {
         let Some(manifest) = manifest.filter(|manifest| !manifest.is_former) else {
             return Ok(Vec::new());
         };
-        let files = &self.sink.files;
-        let mut has = Vec::new();
-        // These two are sent each time, and a damaged copy would look like a fork.
-        read_or_mark(&**files, BackupFile::Epochs(manifest.epochs), || {
-            cold_epochs::read(&**files, manifest.epochs, &mut Position::default())
-        })?;
-        read_or_mark(
-            &**files,
-            BackupFile::Checkpoint(manifest.checkpoint),
-            || checkpoint::read(&**files, manifest.checkpoint, manifest.commit),
-        )?;
-        for entry in &manifest.runs {
-            has.extend(read_or_mark(
-                &**files,
-                BackupFile::Run(entry.number),
-                || {
-                    let run = Run::open(Arc::clone(files), entry.number, entry.keys)?;
-                    run.verify_checksums().map(|()| run.fingerprint())
-                },
-            )?);
-        }
-        Ok(has)
+        Ok(intact_runs(&self.sink.files, manifest)?)
     }
 
     /// Takes the next bytes of the stream.
@@ -189,14 +196,36 @@ impl BackupDir {
     /// # Errors
     /// The directory has no backup, or a file can't be read.
     pub fn read(path: &Path) -> Result<BackupEncoder, BackupError> {
+        Self::read_of(path, None)
+    }
+
+    /// Like [`Self::read`], for the newest backup of one of the [`Self::generations`].
+    ///
+    /// # Errors
+    /// The directory has no such backup, or a file can't be read.
+    pub fn read_of(path: &Path, generation: Option<u64>) -> Result<BackupEncoder, BackupError> {
         let dir = OpenDir::open(path, Access::ReadOnly);
         let dir = dir.map_err(StoreError::io("open directory", path))?;
-        let index = BackupIndex::read(&dir)?.ok_or_else(|| StoreError::Foreign {
-            path: path.to_owned(),
-            detail: "not a backup directory: it has no file BACKUP".to_owned(),
-        })?;
-        Ok(BackupEncoder::of_dir(&dir, &index)?)
+        Ok(encode(&(Arc::new(dir) as _), generation)?)
     }
+}
+
+/// Encodes the backup in `files`.
+pub(in crate::disk) fn encode(
+    files: &Arc<dyn Files>,
+    generation: Option<u64>,
+) -> Result<BackupEncoder, StoreError> {
+    let index = BackupIndex::read_of(&**files, generation)?;
+    let mut index = index.ok_or_else(|| StoreError::Foreign {
+        path: files.dir_path().to_owned(),
+        detail: "not a backup directory: it has no file BACKUP".to_owned(),
+    })?;
+    let Some(journal) = WithJournal::of(files, &index) else {
+        return BackupEncoder::of_dir(&**files, &index, 0..0);
+    };
+    journal.each_commit(|_| {})?;
+    index.taken_at_ms = (index.taken_at_ms).max(journal.last().map_or(0, |head| head.as_of_ms));
+    BackupEncoder::of_dir(&*journal, &index, journal.segments())
 }
 
 /// Replaces a damaged index by its spare copy. Without an index, nothing would show whether the
@@ -239,10 +268,39 @@ fn compare<T>(
 
 /// The name prefix of a marker for a damaged file. The damaged file is kept until it has been
 /// received again.
-const DAMAGED: &str = ".damaged-";
+pub(super) const DAMAGED: &str = ".damaged-";
 
-fn mark_damaged(files: &dyn Files, name: &str) -> Result<(), StoreError> {
+pub(super) fn mark_damaged(files: &dyn Files, name: &str) -> Result<(), StoreError> {
     files.create_file(&format!("{DAMAGED}{name}")).map(drop)
+}
+
+/// Verifies the checksums of all files, and marks those that are damaged. Returns the fingerprints
+/// of the intact runs.
+pub(super) fn intact_runs(
+    files: &Arc<dyn Files>,
+    manifest: &Manifest,
+) -> Result<Vec<String>, StoreError> {
+    let mut has = Vec::new();
+    // These two are sent each time, and a damaged copy would look like a fork.
+    read_or_mark(&**files, BackupFile::Epochs(manifest.epochs), || {
+        cold_epochs::read(&**files, manifest.epochs, &mut Position::default())
+    })?;
+    read_or_mark(
+        &**files,
+        BackupFile::Checkpoint(manifest.checkpoint),
+        || checkpoint::read(&**files, manifest.checkpoint, manifest.commit),
+    )?;
+    for entry in &manifest.runs {
+        has.extend(read_or_mark(
+            &**files,
+            BackupFile::Run(entry.number),
+            || {
+                let run = Run::open(Arc::clone(files), entry.number, entry.keys)?;
+                run.verify_checksums().map(|()| run.fingerprint())
+            },
+        )?);
+    }
+    Ok(has)
 }
 
 /// Calls `read`, and marks `file` if that finds damage. `None` if the file is missing or damaged.
@@ -262,8 +320,19 @@ fn is_usable(files: &dyn Files, name: &str) -> Result<bool, StoreError> {
     Ok(files.has(name)? && !files.has(&format!("{DAMAGED}{name}"))?)
 }
 
-/// Removes the files of a backup that `index` does not name, and their marks.
+/// Removes the files of a backup that `index` does not name, and their marks. What a follower has
+/// left stays until another backup replaces it.
 fn remove_unused(files: &dyn Files, index: Option<&BackupIndex>) -> Result<(), StoreError> {
+    if index.is_some_and(|index| index.following.is_some()) {
+        return Ok(());
+    }
+    // A follower's indexes take precedence, so they must go before their files, the newest last.
+    for name in index::names_in(files)?.iter().rev() {
+        if name != index::NAME {
+            files.remove_file(name)?;
+            files.sync_names()?;
+        }
+    }
     let used = index.into_iter().flat_map(BackupIndex::files);
     let used: BTreeSet<String> = used.map(BackupFile::name).collect();
     for name in files.names()? {
@@ -276,7 +345,7 @@ fn remove_unused(files: &dyn Files, index: Option<&BackupIndex>) -> Result<(), S
 }
 
 /// Whether a backup directory may have a file of this name, also after an interrupted backup.
-fn is_of_backup(name: &str) -> bool {
+pub(super) fn is_of_backup(name: &str) -> bool {
     let name = name.strip_suffix(TEMPORARY).unwrap_or(name);
     let number = name
         .split_once('-')
@@ -289,13 +358,24 @@ fn is_of_backup(name: &str) -> bool {
         ];
         files.iter().any(|file| file.name() == name)
     };
-    name == index::NAME || matches!(number, Some(Ok(number)) if is_file(number))
+    name == index::NAME
+        || index::number_of(name).is_some()
+        || journal_copy::of_name(name).is_some()
+        || matches!(number, Some(Ok(number)) if is_file(number))
 }
 
-fn refuse_foreign_files(path: &Path, names: &[String]) -> Result<(), StoreError> {
-    let is_foreign =
-        |name: &&String| !name.starts_with('.') && *name != LOCK && *name != "lost+found";
-    match names
+/// Refuses a directory that has no backup, but other files.
+pub(super) fn refuse_foreign_files(files: &dyn Files) -> Result<(), StoreError> {
+    if !index::names_in(files)?.is_empty() {
+        return Ok(());
+    }
+    let path = files.dir_path();
+    let harmless = [LOCK, "lost+found", origin::NAME, BACKUP_KEYS_FILE];
+    let is_foreign = |name: &&String| {
+        let name = name.strip_suffix(TEMPORARY).unwrap_or(name);
+        !name.starts_with('.') && !harmless.contains(&name)
+    };
+    match (files.names()?)
         .iter()
         .filter(is_foreign)
         .find(|name| !is_of_backup(name))

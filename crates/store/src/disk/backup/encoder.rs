@@ -4,11 +4,12 @@
 //! Nothing follows an error.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::index::BackupIndex;
-use super::{BackupFile, CHECKPOINT, END, EPOCHS, EntryHead, INDEX, MAGIC, RUN, VERSION};
+use super::{BackupFile, END, EntryHead, INDEX, MAGIC, VERSION};
 use crate::StoreError;
 use crate::data_dir::Identity;
 use crate::disk::engine::reader::DiskReader;
@@ -27,7 +28,7 @@ const CHUNK_BYTES: u64 = 256 * 1024;
 const FILTER_BYTES_MAX: u64 = 32 << 20;
 
 /// The content of an entry.
-enum Content {
+pub(super) enum Content {
     Bytes(Vec<u8>),
     /// The run is not removed while it is read.
     Run(Arc<Run>),
@@ -36,7 +37,7 @@ enum Content {
 }
 
 impl Content {
-    fn read_at(&self, bytes: &mut [u8], offset: u64) -> Result<(), StoreError> {
+    pub(super) fn read_at(&self, bytes: &mut [u8], offset: u64) -> Result<(), StoreError> {
         match self {
             Self::Bytes(all) => {
                 let from = offset as usize;
@@ -51,7 +52,7 @@ impl Content {
 }
 
 /// A file of a backup, with its length.
-type Entry = (BackupFile, Content, u64);
+pub(super) type Entry = (BackupFile, Content, u64);
 
 /// Encodes one backup chunk by chunk, in the format that its module describes.
 pub struct BackupEncoder {
@@ -77,11 +78,7 @@ impl BackupEncoder {
         let mut entries = VecDeque::from([(of_index, Content::Bytes(index))]);
         for file in files {
             let (file, content, bytes) = file?;
-            let (kind, number) = match file {
-                BackupFile::Run(number) => (RUN, number),
-                BackupFile::Checkpoint(number) => (CHECKPOINT, number),
-                BackupFile::Epochs(number) => (EPOCHS, number),
-            };
+            let (kind, number) = file.entry();
             entries.push_back((head(kind, number, bytes), content));
         }
         entries.push_back((head(END, entries.len() as u64, 0), Content::End));
@@ -93,9 +90,14 @@ impl BackupEncoder {
         })
     }
 
-    /// A whole backup from its directory.
-    pub(super) fn of_dir(files: &dyn Files, index: &BackupIndex) -> Result<Self, StoreError> {
-        Self::new(index, index.files().map(|file| open(files, file)))
+    /// A whole backup from its directory, with these segments of the journal.
+    pub(super) fn of_dir(
+        files: &dyn Files,
+        index: &BackupIndex,
+        segments: Range<u64>,
+    ) -> Result<Self, StoreError> {
+        let all = index.files().chain(segments.map(BackupFile::Segment));
+        Self::new(index, all.map(|file| open(files, file)))
     }
 
     fn chunk(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
@@ -170,6 +172,7 @@ impl DiskReader {
             taken_at_ms,
             identity,
             manifest: manifest.clone(),
+            following: None,
         };
         for file in index.files() {
             match file {
@@ -245,7 +248,7 @@ fn flush_in_memory(
 }
 
 /// Opens a file of a backup, and returns it with its length.
-fn open(files: &dyn Files, file: BackupFile) -> Result<Entry, StoreError> {
+pub(super) fn open(files: &dyn Files, file: BackupFile) -> Result<Entry, StoreError> {
     let open = files.open_file(&file.name())?;
     let bytes = open.len()?;
     Ok((file, Content::File(open), bytes))

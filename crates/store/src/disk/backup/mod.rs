@@ -5,7 +5,8 @@
 //!
 //! Runs never change, so a later backup of the same store consists mostly of the same files, and
 //! only the others are sent. A backup has no journal: the store writes a checkpoint first. If
-//! it has no space for that, it makes the same files in memory.
+//! it has no space for that, it makes the same files in memory. Only a [follower](follow) copies
+//! the journal.
 //!
 //! All numbers are little-endian. The stream:
 //!
@@ -19,7 +20,7 @@
 //!
 //! | field | bytes |
 //! |---|---|
-//! | kind: 1 index, 2 run, 3 checkpoint, 4 end, 5 cold epochs | 1 |
+//! | kind: 1 index, 2 run, 3 checkpoint, 4 end, 5 cold epochs, 6 segment of the journal | 1 |
 //! | number of the file; of an index 0; of an end the number of entries before it | 8 |
 //! | length of the content; of an end 0 | 8 |
 //! | content: that of the file | |
@@ -30,11 +31,15 @@
 //! | field | bytes |
 //! |---|---|
 //! | magic `HCBI` | 4 |
-//! | format version, 1 | 4 |
+//! | format version: 1, or 2 if a follower wrote it | 4 |
 //! | when the backup began, in milliseconds since the Unix epoch | 8 |
 //! | length of the store's `IDENTITY`, and its content | 4, … |
 //! | length of the store's `MANIFEST`, and its content | 4, … |
+//! | only in version 2: [lineage, purge mark and generation](index::Following) | 8, 8, 8 |
 //! | CRC-32 (IEEE) of all of the above | 4 |
+//!
+//! A follower names its indexes `BACKUP-NUMBER`. Each such file has its index twice, and counts as
+//! absent until its magic is written, which comes last. The index with the greatest number is the backup.
 //!
 //! A backup's [origin](crate::origin) names its service and partition, and says whether the service
 //! has API keys. It is the file `ORIGIN` of a backup directory, and the bytes before the stream in
@@ -45,14 +50,19 @@ mod check;
 mod decoder;
 mod dir;
 mod encoder;
+mod follow;
 mod index;
+mod journal_copy;
 mod restore;
 mod stored;
 mod succession;
 
 pub use decoder::BackupCheck;
 pub use dir::BackupDir;
+#[cfg(test)]
+pub(super) use dir::encode;
 pub use encoder::BackupEncoder;
+pub use follow::{FollowedDir, StoreHead};
 pub use restore::RestoredDir;
 pub use stored::StoredBackup;
 
@@ -84,6 +94,7 @@ const RUN: u8 = 2;
 const CHECKPOINT: u8 = 3;
 const END: u8 = 4;
 const EPOCHS: u8 = 5;
+const SEGMENT: u8 = 6;
 
 /// A file of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,6 +102,7 @@ pub(super) enum BackupFile {
     Run(u64),
     Checkpoint(u64),
     Epochs(u64),
+    Segment(u64),
 }
 
 impl BackupFile {
@@ -100,7 +112,18 @@ impl BackupFile {
             RUN => Some(Self::Run(number)),
             CHECKPOINT => Some(Self::Checkpoint(number)),
             EPOCHS => Some(Self::Epochs(number)),
+            SEGMENT => Some(Self::Segment(number)),
             _ => None,
+        }
+    }
+
+    /// The kind and the number of its entry.
+    fn entry(self) -> (u8, u64) {
+        match self {
+            Self::Run(number) => (RUN, number),
+            Self::Checkpoint(number) => (CHECKPOINT, number),
+            Self::Epochs(number) => (EPOCHS, number),
+            Self::Segment(number) => (SEGMENT, number),
         }
     }
 
@@ -109,6 +132,7 @@ impl BackupFile {
             Self::Run(number) => super::run::name(number),
             Self::Checkpoint(number) => crate::state::checkpoint::name(number),
             Self::Epochs(number) => crate::state::cold_epochs::name(number),
+            Self::Segment(number) => super::files::journal::name(number),
         }
     }
 }
@@ -224,6 +248,9 @@ pub enum BackupError {
     /// The store may lack acknowledged items.
     #[error("the store lost batches while the backup was made; run the command again")]
     NotComplete,
+    /// The store may lack acknowledged items since before the backup.
+    #[error("the store may lack items, so it must not replace a backup; see headcount status")]
+    Incomplete,
     /// A recount found other numbers than the store had.
     #[error(
         "the recount of the backup found wrong counts for {}",
@@ -234,6 +261,9 @@ pub enum BackupError {
     #[error("{0}{remedy}", remedy = .0.remedy())]
     Store(#[from] StoreError),
 }
+
+/// The file of a backup directory that has the API keys of its service.
+pub const BACKUP_KEYS_FILE: &str = "BACKUP-KEYS";
 
 /// Decodes and encodes an index, for the fuzz targets. `None` when the bytes are not one.
 #[cfg(feature = "test-util")]

@@ -1,6 +1,6 @@
 //! Makes a data directory from a backup.
 //!
-//! Invariant: the directory has a store only after everything in it was read and counted.
+//! Invariant: a restore that ends leaves a store only if everything in it was read and counted.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,12 +10,13 @@ use super::decoder::BackupDecoder;
 use super::dir::FileSink;
 use super::index::BackupIndex;
 use super::{BackupError, BackupSummary};
-use crate::StoreError;
 use crate::data_dir::{DataDir, ExpectedOwner, LOCAL_COUNTER};
-use crate::disk::DiskOptions;
 use crate::disk::engine::migrations::numbered_tenants;
 use crate::disk::files::journal::Journal;
 use crate::disk::files::manifest::{self, Manifest};
+use crate::disk::{DiskOptions, DiskStore};
+use crate::fs::vfs::Files;
+use crate::{Store, StoreError};
 use headcount_replication::Origin;
 
 /// A new data directory that receives a backup. It belongs to `headcount serve`, until a counter
@@ -68,13 +69,20 @@ impl RestoredDir {
             let all = index.files().collect();
             check(&files, index, options, &all, self.sink.received_bytes)
         };
-        if manifest.is_former {
-            numbered_tenants::upgrade_backup(&files, &options, manifest)?;
-            let index = BackupIndex {
-                manifest: Manifest::read(&*files)?,
-                ..index
+        if manifest.is_former || index.following.is_some() {
+            let checked = || {
+                if manifest.is_former {
+                    numbered_tenants::upgrade_backup(&files, &options, manifest)?;
+                } else {
+                    flush_journal(&files, manifest, options)?;
+                }
+                check_all(&BackupIndex {
+                    manifest: Manifest::read(&*files)?,
+                    following: None,
+                    ..index.clone()
+                })
             };
-            return check_all(&index).inspect_err(|_| drop(files.remove(manifest::NAME)));
+            return checked().inspect_err(|_| drop(files.remove(manifest::NAME)));
         }
         let summary = check_all(&index)?;
         let segment = manifest.first_segment;
@@ -83,6 +91,24 @@ impl RestoredDir {
         manifest.write(&*files)?;
         Ok(summary)
     }
+}
+
+/// Replays a follower's journal into runs, in which the checks can count it.
+fn flush_journal(
+    files: &Arc<dyn Files>,
+    manifest: &Manifest,
+    options: DiskOptions,
+) -> Result<(), StoreError> {
+    manifest.write(&**files)?;
+    let store = DiskStore::open_files(Arc::clone(files), None, options)?;
+    let commit = store.commit;
+    store.close()?;
+    // On a full disk, a store closes without its last flush.
+    if Manifest::read(&**files)?.commit < commit {
+        let full = std::io::ErrorKind::StorageFull.into();
+        return Err(StoreError::writing("restore into", files.dir_path())(full));
+    }
+    Ok(())
 }
 
 /// Makes a data directory of `headcount serve` whose store is yet to be written.

@@ -9,9 +9,10 @@ use super::BackupLabel;
 use super::archive::Archive;
 use super::check::reader_of;
 use super::index::{self, BackupIndex};
+use super::journal_copy::WithJournal;
 use super::restore::create_dir;
 use crate::disk::repair::examine::{Examination, examine_manifest};
-use crate::disk::repair::salvage::{Salvaged, salvage_without_journal};
+use crate::disk::repair::salvage::{Salvaged, salvage_files, salvage_without_journal};
 use crate::disk::{DiskOptions, DiskReader};
 use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::Files;
@@ -22,13 +23,16 @@ pub struct StoredBackup {
     files: Arc<dyn Files>,
     /// The same files, if the backup is a single file.
     archive: Option<Arc<Archive>>,
+    /// The same files, if the backup is a follower's.
+    journal: Option<Arc<WithJournal>>,
     index: BackupIndex,
 }
 
 impl StoredBackup {
     /// Whether `path` looks like the backup of one store.
     pub fn is_at(path: &Path) -> bool {
-        path.join(index::NAME).is_file()
+        let dir = OpenDir::open(path, Access::ReadOnly);
+        dir.is_ok_and(|dir| index::names_in(&dir).is_ok_and(|names| !names.is_empty()))
             || path.is_file() && Archive::open(path).is_ok_and(|archive| archive.is_some())
     }
 
@@ -53,7 +57,7 @@ impl StoredBackup {
                 Arc::new(dir.map_err(StoreError::io("open directory", path))?)
             }
         };
-        let index = match BackupIndex::read(&*files) {
+        let mut index = match BackupIndex::read(&*files) {
             Ok(index) => {
                 index.ok_or_else(|| refused("has no index of a backup; use another copy"))?
             }
@@ -64,9 +68,13 @@ impl StoredBackup {
                 "the first release wrote this backup; headcount restore checks and converts it",
             ));
         }
+        let journal = WithJournal::of(&files, &index);
+        let last = journal.as_ref().and_then(|journal| journal.last());
+        index.taken_at_ms = (index.taken_at_ms).max(last.map_or(0, |head| head.as_of_ms));
         Ok(Self {
-            files,
+            files: journal.clone().map_or(files, |journal| journal),
             archive,
+            journal,
             index,
         })
     }
@@ -92,12 +100,17 @@ impl StoredBackup {
             origin::read(&**files).err(),
         ];
         damage.iter().flatten().for_each(|error| found.note(error));
+        found.journal_damage = self.journal_damage().inspect(|error| found.note(error));
         // The stream would only report the damage of a file once more.
         let archive = self.archive.as_ref().filter(|_| found.damaged == 0);
         if let Some(Err(error)) = archive.map(|archive| archive.check()) {
             found.note(format_args!("{}: {error}", files.dir_path().display()));
         }
         found
+    }
+
+    fn journal_damage(&self) -> Option<StoreError> {
+        self.journal.as_ref()?.each_commit(|_| {}).err()
     }
 
     /// Opens the backed-up store for reading.
@@ -120,6 +133,13 @@ impl StoredBackup {
     ) -> Result<Salvaged, StoreError> {
         let dir = create_dir(to, now_ms)?;
         let manifest = self.index.manifest.clone();
-        salvage_without_journal(&self.files, manifest, &dir.files(), options)
+        if self.journal.is_none() {
+            return salvage_without_journal(&self.files, manifest, &dir.files(), options);
+        }
+        let mut salvaged = salvage_files(&self.files, manifest, &dir.files(), options)?;
+        if salvaged.damaged.is_empty() {
+            salvaged.damaged.extend(self.journal_damage());
+        }
+        Ok(salvaged)
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::check::{is_damage, reader_of};
 use super::index::BackupIndex;
+use super::journal_copy::WithJournal;
 use super::{BackupError, BackupFile};
 use crate::data_dir::LOCAL_COUNTER;
 use crate::disk::DiskOptions;
@@ -90,7 +91,7 @@ impl Backup<'_> {
     /// next backup can replace it.
     fn history(self) -> Result<Option<Position>, StoreError> {
         let manifest = &self.index.manifest;
-        if manifest.is_former || manifest.checkpoint == 0 {
+        if manifest.is_former {
             return Ok(None);
         }
         for file in self.index.files() {
@@ -101,9 +102,20 @@ impl Backup<'_> {
         let read = || {
             let number = manifest.checkpoint;
             let commit = manifest.commit;
-            let state = checkpoint::read(&**self.files, number, commit)?;
-            let mut position = state.position;
+            let mut position = match number {
+                0 => Position::default(),
+                _ => checkpoint::read(&**self.files, number, commit)?.position,
+            };
             cold_epochs::read(&**self.files, manifest.epochs, &mut position)?;
+            if let Some(journal) = WithJournal::of(self.files, self.index) {
+                let read = journal.each_commit(|commit| {
+                    for &(id, checksum) in &commit.records {
+                        position.record(id, checksum);
+                    }
+                });
+                // The commits before damage are still a history that must not be lost.
+                read.or_else(|error| is_damage(&error).ok_or(error))?;
+            }
             Ok(position)
         };
         match read() {

@@ -156,7 +156,16 @@ fn read(
     options: &DiskOptions,
     filter_bytes_max: u64,
 ) -> Result<(Recovered, SegmentReader), StoreError> {
-    let manifest = Manifest::read(&**files)?;
+    read_from(Manifest::read(&**files)?, files, options, filter_bytes_max)
+}
+
+/// Like [`read`], with a manifest that need not be in `files`.
+pub(crate) fn read_from(
+    manifest: Manifest,
+    files: &Arc<dyn Files>,
+    options: &DiskOptions,
+    filter_bytes_max: u64,
+) -> Result<(Recovered, SegmentReader), StoreError> {
     manifest.refuse_former(&**files)?;
     let (runs, filters, committed) = read_files(files, &manifest, options, filter_bytes_max)?;
     let erased_in_runs = committed.erased().len();

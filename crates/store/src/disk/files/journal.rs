@@ -64,8 +64,9 @@ layout! {
 }
 
 impl SegmentHead {
-    fn seal(&self) -> Vec<u8> {
-        let mut head = [FORMAT.start().as_slice(), &self.encode()].concat();
+    fn seal(&self, version: u32) -> Vec<u8> {
+        let format = FileSignature { version, ..FORMAT };
+        let mut head = [format.start().as_slice(), &self.encode()].concat();
         append_checksum(&mut head);
         head.resize(HEAD_BYTES, 0);
         head
@@ -146,7 +147,7 @@ impl Journal {
             salt: random(),
             behind_bytes: written - HEAD_BYTES as u64,
         };
-        file.write_at(&head.seal(), 0)?;
+        file.write_at(&head.seal(FORMAT.version), 0)?;
         file.sync()?;
         files.settle_name(temporary, &name)?;
         let file = file.renamed(files.path(&name));
@@ -242,7 +243,7 @@ impl Journal {
             behind_bytes: self.position - HEAD_BYTES as u64,
         };
         let file = files.create_file(name)?;
-        file.write_at(&head.seal(), 0)?;
+        file.write_at(&head.seal(FORMAT.version), 0)?;
         let mut chunk = vec![0; CHUNK_BYTES];
         for at in (HEAD_BYTES as u64..self.position).step_by(CHUNK_BYTES) {
             chunk.truncate((self.position - at) as usize);
@@ -305,7 +306,16 @@ impl SegmentReader {
         segment: u64,
         format: &FileSignature,
     ) -> Result<Self, StoreError> {
-        let file = files.open_file(&name(segment))?;
+        Self::of_file(files.open_file(&name(segment))?, segment, format)
+    }
+
+    /// Opens a flushed segment, if its file is still the spare one. The next segment may overwrite
+    /// the records at any time, which their salt and checksums show.
+    pub(crate) fn open_spare(files: &dyn Files, segment: u64) -> Option<Self> {
+        Self::of_file(files.open_file(&spare_name()).ok()?, segment, &FORMAT).ok()
+    }
+
+    fn of_file(file: DiskFile, segment: u64, format: &FileSignature) -> Result<Self, StoreError> {
         let len = file.len()?;
         let mut head = [0; HEAD_BYTES];
         if len < HEAD_BYTES as u64 {
@@ -367,6 +377,36 @@ impl SegmentReader {
         self.position += head.record_bytes();
         self.next_commit += 1;
         Ok(Some(commit))
+    }
+
+    /// The header for a copy that has only records. Call this before reading any.
+    pub(crate) fn head_of_copy(&self) -> Vec<u8> {
+        let head = SegmentHead {
+            segment: self.segment,
+            base: self.next_commit,
+            salt: self.salt,
+            behind_bytes: 0,
+        };
+        head.seal(self.version)
+    }
+
+    /// Continues where an earlier reader of this segment has stopped.
+    pub(crate) fn resume(&mut self, position: u64, next_commit: u64) {
+        (self.position, self.next_commit) = (position, next_commit);
+    }
+
+    /// Appends the next record to `out` as it is stored. Returns whether there was one.
+    pub(crate) fn copy_next(&mut self, out: &mut Vec<u8>) -> Result<bool, StoreError> {
+        let record = self.record_at(self.position)?;
+        let Some((head, payload)) = record.filter(|(it, _)| it.commit == self.next_commit) else {
+            return Ok(false);
+        };
+        let end = out.len() + head.record_bytes() as usize;
+        out.extend_from_slice(&head.seal());
+        out.extend_from_slice(&payload);
+        out.resize(end, 0);
+        self.resume(self.position + head.record_bytes(), self.next_commit + 1);
+        Ok(true)
     }
 
     /// Reads the record of this segment at `offset`. Returns `None` if there is no valid record.

@@ -56,7 +56,7 @@ layout! {
 }
 
 impl RecordHead {
-    fn seal(&self) -> [u8; HEAD_BYTES] {
+    pub(super) fn seal(&self) -> [u8; HEAD_BYTES] {
         let mut bytes = [0; HEAD_BYTES];
         bytes[..4].copy_from_slice(&MAGIC);
         bytes[4..28].copy_from_slice(&self.encode());

@@ -262,7 +262,7 @@ impl SimFiles {
     }
 
     /// Another disk with the same files.
-    fn copy(&self) -> Self {
+    pub(in crate::disk) fn copy(&self) -> Self {
         let disk = self.disk.lock();
         let contents = disk.contents.iter().map(|content| Content {
             seen: content.seen.clone(),

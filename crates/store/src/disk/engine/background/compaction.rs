@@ -22,7 +22,7 @@ use super::flush;
 use super::tiers::{StoreSize, Tiers};
 use crate::StoreError;
 use crate::disk::engine::shared::{SharedEngine, Version};
-use crate::disk::files::manifest::RunEntry;
+use crate::disk::files::manifest::{Manifest, RunEntry};
 use crate::disk::meters::pointer_writer::scratch_bytes;
 use crate::disk::meters::write::{Inputs, ROWS_BETWEEN_CHECKS};
 use crate::disk::run::merge_iter::{KEYS_AT_ONCE, KeySource, MergeIter};
@@ -286,7 +286,7 @@ impl<'m> Merge<'m> {
         let keys = output.as_ref().map_or(0, |run| run.keys);
         shared.rewritten_keys.fetch_add(keys, Ordering::Relaxed);
         let is_input = |number: u64| inputs.iter().any(|run| run.number == number);
-        let manifest = shared.change_manifest(|next| {
+        let change = |next: &mut Manifest| {
             // An input that was already replaced would leave its keys in two runs.
             let is_listed = |number| next.runs.iter().any(|run| run.number == number);
             assert!(
@@ -295,12 +295,17 @@ impl<'m> Merge<'m> {
             );
             next.runs.retain(|run| !is_input(run.number));
             next.runs.extend(output.as_ref().map(RunEntry::from));
-        })?;
+        };
+        let reopened = self.reopened.filter(|reopened| !reopened.is_empty());
+        let manifest = match reopened {
+            Some(_) => shared.change_manifest(change)?,
+            None => shared.reorganize(change)?,
+        };
         let replace = |next: &mut Version| {
             next.runs.retain(|run| !is_input(run.number));
             next.runs.extend(output.map(Arc::new));
         };
-        match self.reopened.filter(|reopened| !reopened.is_empty()) {
+        match reopened {
             Some(reopened) => show_reopened(shared, reopened, self.marks, replace),
             None => shared.change_version(replace),
         }

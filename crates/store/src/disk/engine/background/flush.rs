@@ -181,7 +181,7 @@ fn write(
     );
     let run = write_run(shared, flush, of_run)?.map(Arc::new);
     let bytes = flush.image.write(&*shared.files, of_checkpoint)?;
-    let _manifest = shared.change_manifest(|next| {
+    let _manifest = shared.reorganize(|next| {
         next.commit = flush.image.commit;
         let horizon = flush.image.committed.horizon();
         next.set_checkpoint(of_checkpoint, horizon);

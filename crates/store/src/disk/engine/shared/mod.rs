@@ -39,6 +39,7 @@ use crate::fs::vfs::{Files, TEMPORARY};
 use crate::state::checkpoint;
 use crate::state::cold_epochs;
 use crate::state::growth_sample::GrowthSample;
+use crate::util::hash::random;
 use crate::{CommittedState, StoreError};
 use headcount_replication::KeptGeneration;
 use headcount_runtime::supervisor::{self, Task};
@@ -152,6 +153,11 @@ pub(crate) struct SharedEngine {
     pub(crate) commit: AtomicU64,
     /// The last commit for which a checkpoint was requested. A backup must contain it.
     pub(crate) backup_commit: AtomicU64,
+    /// Changes with each start, and with each change of the manifest that a replay of the journal
+    /// would not repeat. It changes while the manifest is locked.
+    pub(crate) lineage: AtomicU64,
+    /// A random number of this start.
+    pub(crate) life: u64,
     /// The number of keys that compactions have written.
     pub(crate) rewritten_keys: AtomicU64,
     /// The number of readings since startup that contradicted a known version.
@@ -177,6 +183,7 @@ impl SharedEngine {
         };
         let lacks_lines = manifest.may_lack_lines() && recovered.committed.reading_ids() > 0;
         let has_unloaded = !filters::unloaded(&recovered.version.runs).is_empty();
+        let life = random();
         Ok(Self {
             totals: TotalsCache::new(options.totals_bytes_max()),
             conflicts: AtomicU64::new(0),
@@ -220,6 +227,8 @@ impl SharedEngine {
             last_reserve: LastReserve::default(),
             commit: AtomicU64::new(0),
             backup_commit: AtomicU64::new(0),
+            lineage: AtomicU64::new(life),
+            life,
             rewritten_keys: AtomicU64::new(0),
         })
     }
@@ -244,6 +253,17 @@ impl SharedEngine {
     /// Replaces the manifest by what `change` makes of it, on disk first. Files that it no longer
     /// contains may be removed afterwards. The manifest is locked as long as the result lives.
     pub(crate) fn change_manifest(
+        &self,
+        change: impl FnOnce(&mut Manifest),
+    ) -> Result<MutexGuard<'_, Manifest>, StoreError> {
+        let manifest = self.reorganize(change)?;
+        self.lineage.fetch_add(1, Ordering::Relaxed);
+        Ok(manifest)
+    }
+
+    /// Like [`Self::change_manifest`], for a flush or a compaction that changes no content. So the
+    /// earlier files, with the journal, still give every later commit.
+    pub(crate) fn reorganize(
         &self,
         change: impl FnOnce(&mut Manifest),
     ) -> Result<MutexGuard<'_, Manifest>, StoreError> {

@@ -49,6 +49,11 @@ impl Purge {
         self.stage == PurgeStage::Rewriting && !self.awaits_ingest && !self.awaits_readers
     }
 
+    /// A number that rises when a purge is requested, and when its runs are rewritten.
+    pub(crate) fn steps(&self) -> u64 {
+        2 * self.requests + u64::from(self.stage != PurgeStage::Rewriting)
+    }
+
     /// Notes that no replaced file is left.
     pub(crate) fn note_removed(&mut self) {
         self.awaits_readers = false;

@@ -4,6 +4,7 @@
 //! asked. It shares no code with records, lines or summaries.
 
 mod estimates;
+mod following;
 mod many_groups;
 mod many_tenants;
 mod stored_once;
@@ -737,54 +738,64 @@ fn checksum(store: &impl Store) -> u64 {
         .checksum
 }
 
+fn take_step<S: Subject>(
+    mut store: S,
+    files: &mut SimFiles,
+    known: &mut Known,
+    (turn, step): (usize, &Step),
+) -> S {
+    match step {
+        Step::Commit(posts) => known.commit(&mut store, posts),
+        Step::Exchange(posts) => {
+            let mut other = open(&SimFiles::new());
+            known.commit(&mut other, posts);
+            ingest_snapshot(&mut other, &store.reader());
+            known.check_one(&other, turn);
+            ingest_snapshot(&mut store, &other.reader());
+            assert_eq!(checksum(&store), checksum(&other));
+        }
+        Step::Expire {
+            before_ms,
+            posts,
+            is_elsewhere,
+        } => {
+            if *is_elsewhere {
+                let mut other = open(&SimFiles::new());
+                expire_amid(known, &mut other, *before_ms, posts);
+                ingest_snapshot(&mut store, &other.reader());
+            } else {
+                expire_amid(known, &mut store, *before_ms, posts);
+            }
+        }
+        Step::Divide => known.check(
+            &divided(&store.reader()).each_ref().map(Store::reader),
+            turn,
+        ),
+        Step::Erase(at) => {
+            let mark = TenantItems::mark(&tenant(*at), Partitioning::SINGLE);
+            store.insert_all(&[mark], None).expect("inserted");
+            store.commit().expect("committed");
+            known.ids.retain(|id, _| id.0 != *at);
+            known.erased.insert(*at);
+        }
+        Step::Reopen(at) => {
+            store.purge(Some(&tenant(*at))).expect("begun");
+            store.rest();
+            known.erased.remove(at);
+        }
+        Step::Purge => store.purge_readings().expect("begun"),
+        Step::Salvage => store = store.salvage(files),
+        Step::Freeze => store.checkpoint().expect("frozen"),
+        Step::Settle => store.rest(),
+        Step::Restart => store = store.restart(files),
+    }
+    store
+}
+
 fn run(mut store: impl Subject, files: &mut SimFiles, steps: &[Step]) {
     let mut known = Known::default();
     for (turn, step) in steps.iter().enumerate() {
-        match step {
-            Step::Commit(posts) => known.commit(&mut store, posts),
-            Step::Exchange(posts) => {
-                let mut other = open(&SimFiles::new());
-                known.commit(&mut other, posts);
-                ingest_snapshot(&mut other, &store.reader());
-                known.check_one(&other, turn);
-                ingest_snapshot(&mut store, &other.reader());
-                assert_eq!(checksum(&store), checksum(&other));
-            }
-            Step::Expire {
-                before_ms,
-                posts,
-                is_elsewhere,
-            } => {
-                if *is_elsewhere {
-                    let mut other = open(&SimFiles::new());
-                    expire_amid(&mut known, &mut other, *before_ms, posts);
-                    ingest_snapshot(&mut store, &other.reader());
-                } else {
-                    expire_amid(&mut known, &mut store, *before_ms, posts);
-                }
-            }
-            Step::Divide => known.check(
-                &divided(&store.reader()).each_ref().map(Store::reader),
-                turn,
-            ),
-            Step::Erase(at) => {
-                let mark = TenantItems::mark(&tenant(*at), Partitioning::SINGLE);
-                store.insert_all(&[mark], None).expect("inserted");
-                store.commit().expect("committed");
-                known.ids.retain(|id, _| id.0 != *at);
-                known.erased.insert(*at);
-            }
-            Step::Reopen(at) => {
-                store.purge(Some(&tenant(*at))).expect("begun");
-                store.rest();
-                known.erased.remove(at);
-            }
-            Step::Purge => store.purge_readings().expect("begun"),
-            Step::Salvage => store = store.salvage(files),
-            Step::Freeze => store.checkpoint().expect("frozen"),
-            Step::Settle => store.rest(),
-            Step::Restart => store = store.restart(files),
-        }
+        store = take_step(store, files, &mut known, (turn, step));
         known.check_one(&store, turn);
     }
     store.rest();
