@@ -42,7 +42,7 @@ OTHERS='benchmarks/compare testing/fuzz testing/races testing/simulator'
 
 # Crashes, full disks, backups and upgrades of a single node.
 STORAGE='disk::tests::crash:: ::a_fault_at_every_operation storage::backup:: storage::full_disk:: storage::off_site::
-    storage::upgrade:: storage::released:: storage::damaged_backup:: storage::expiry::'
+    storage::upgrade:: storage::released:: storage::damaged_backup:: storage::expiry:: storage::following::'
 
 # The longest tests of a single node.
 LONGEST='disk::tests::crash::full::a_disk_that disk::run::block::tests::blocks_survive api::fair_usage::

@@ -58,15 +58,26 @@ fn backup_secret(
 }
 
 /// Keeps the time of the last backup in the data directory.
-struct LastInFile(LastBackupFile);
+struct LastInFile {
+    complete: LastBackupFile,
+    followed: LastBackupFile,
+}
 
 impl LastBackup for LastInFile {
     fn taken_at_ms(&self) -> Option<u64> {
-        self.0.taken_at_ms()
+        self.complete.taken_at_ms()
     }
 
     fn record(&self, taken_at_ms: u64) {
-        self.0.record(taken_at_ms);
+        self.complete.record(taken_at_ms);
+    }
+
+    fn followed_to_ms(&self) -> Option<u64> {
+        self.followed.taken_at_ms()
+    }
+
+    fn record_followed(&self, as_of_ms: u64) {
+        self.followed.record(as_of_ms);
     }
 }
 
@@ -78,7 +89,10 @@ pub(super) fn serve_backups(
     lender: Option<DiskReader>,
 ) -> Result<Backups, NodeError> {
     let secret = backup_secret(cluster, data_dir, lender)?;
-    Ok(Backups::of_stores(stores, secret).with_last(LastInFile(LastBackupFile::open(data_dir))))
+    Ok(Backups::of_stores(stores, secret).with_last(LastInFile {
+        complete: LastBackupFile::open(data_dir),
+        followed: LastBackupFile::of_follower(data_dir),
+    }))
 }
 
 /// Builds a node's backup plan from each store's counter name and origin.

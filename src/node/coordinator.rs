@@ -162,7 +162,10 @@ fn start_all(
 ) -> Result<Vec<CoordinatorNode>, NodeError> {
     let life = new_life()?;
     let name = format!("coordinator-{life:016x}");
-    let own = announcement(&config.cluster, url, life, Role::Coordinator, name);
+    let own = Announcement {
+        has_keys: config.api.keys.keys_file.is_some(),
+        ..announcement(&config.cluster, url, life, Role::Coordinator, name)
+    };
     let connect = connect(&config.cluster, supervisor)?;
     let start = |part| {
         let connect = Arc::clone(&connect);

@@ -110,6 +110,7 @@ impl LocalPartition {
             }
         };
         let reader = store.reader();
+        let followed = store.reader();
         let (log, deliveries) = headcount_log::local();
         let (task, counter) = CounterTask::new(name.clone(), new_life()?, store, deliveries);
         let backups = Backups::new(counter.clone(), task.control(), copy_files(reader.clone()));
@@ -132,6 +133,9 @@ impl LocalPartition {
                 counter: name,
                 is_part: partitioning.only().is_none(),
                 source: Arc::new(backups),
+                changes: Some(Arc::new(move |has, now_ms| {
+                    (followed.changes(has, now_ms)).map_err(|error| error.to_string())
+                })),
             },
         })
     }

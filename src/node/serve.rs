@@ -77,7 +77,9 @@ pub(crate) async fn serve(
     let secret = config.secret.cluster_secret_file;
     let described = coordinator.clone();
     let service = watch::Sender::new(union(origins.iter().map(|(_, origin)| &origin.service)));
+    let keys_file = config.api.keys.file_of(&config.store.dir).path().to_owned();
     stores.describe(move || BackupPlan {
+        keys: std::fs::read_to_string(&keys_file).ok(),
         reopenings: Some(described.reopenings()),
         ..plan_of(&origins, None)
     });

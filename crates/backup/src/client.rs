@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::cut::{Cut, REPEATS_MAX, to_repeat};
-use crate::{COUNTER_FILE_NAME, Copied, CopyError, set, unusable};
+use crate::{COUNTER_FILE_NAME, Copied, CopyError, keys, set, unusable};
 use headcount_auth::ClusterSecret;
 use headcount_cluster::partitions::place;
 use headcount_data_dir::consistency::{PartitionOf, is_identified};
@@ -213,19 +213,10 @@ impl<'a> Run<'a> {
     }
 
     fn source(&'a self, store: &'a PlannedStore) -> Result<Source<'a>, CopyError> {
-        let history = new_history(self.plan.now_ms, self.plan.service.name().is_some())?;
         Ok(Source {
             url: store.url.as_deref().unwrap_or(self.url),
             counter: CounterName::new(&store.counter),
-            origin: Partitioning::new(self.plan.partitions).map(|partitioning| OriginFile {
-                origin: Origin {
-                    service: self.plan.service.clone(),
-                    partition: store.partition,
-                    partitioning,
-                    restored: Some(history),
-                },
-                needs_keys: self.plan.needs_keys,
-            }),
+            origin: origin_of(&self.plan, store)?,
         })
     }
 
@@ -505,6 +496,25 @@ impl<'a> Run<'a> {
     }
 }
 
+/// The origin of a new backup of `store`.
+pub(crate) fn origin_of(
+    plan: &BackupPlan,
+    store: &PlannedStore,
+) -> Result<Option<OriginFile>, CopyError> {
+    let history = new_history(plan.now_ms, plan.service.name().is_some())?;
+    Ok(
+        Partitioning::new(plan.partitions).map(|partitioning| OriginFile {
+            origin: Origin {
+                service: plan.service.clone(),
+                partition: store.partition,
+                partitioning,
+                restored: Some(history),
+            },
+            needs_keys: plan.needs_keys,
+        }),
+    )
+}
+
 /// Runs a check that reads a whole backup, without holding up the requests of other partitions.
 async fn checking<T: Send + 'static>(
     check: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
@@ -605,6 +615,7 @@ async fn copy(
         _ => vec![run.store(&run.only(counter)?, to, progress).await?.summary],
     };
     if stores.len() == usize::from(run.plan.partitions) {
+        keys::keep(to, &run.plan)?;
         run.report_complete().await;
     }
     Ok(Copied {

@@ -1,15 +1,18 @@
-//! Takes, restores, verifies and salvages the backups of a service.
+//! Takes, follows, restores, verifies and salvages the backups of a service.
 //!
 //! Invariant: a backup replaces an earlier one, and a data directory gets a store, only once
 //! every checksum in it was verified.
 
 mod client;
 mod cut;
+mod follow;
+mod keys;
 mod repair;
 mod restore;
 mod set;
 
 pub use client::{Cause, back_up, back_up_to};
+pub use follow::{FollowEvent, await_follower, follow, is_followed};
 pub use repair::FoundBackup;
 pub use restore::{ForCounter, TornBackup, restore};
 
@@ -45,6 +48,8 @@ pub struct Copied {
     pub division: Option<Division>,
     /// Whether the restored service had API keys.
     pub needs_keys: bool,
+    /// Whether the data directory has those keys now.
+    pub has_keys: bool,
     /// What the operator should know.
     pub warnings: Vec<String>,
 }

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use crate::{AFTER_DAMAGE, COUNTER_FILE_NAME, Copied, CopyError, set, unusable};
 use headcount_cluster::partitions::{ReplicaState, partitions, place};
-use headcount_data_dir::consistency::{self, PartitionOf, Piece, WHOLE, is_identified, place_of};
-use headcount_data_dir::key_markers::{has_keys, mark_missing};
+use headcount_data_dir::consistency::{self, Piece, WHOLE, is_identified, place_of};
+use headcount_data_dir::key_markers::{has_keys, mark_missing, supply};
 use headcount_data_dir::last_backup::LastBackupFile;
 use headcount_data_dir::origins::{as_history, last_written_ms, origin_at, union};
 use headcount_data_dir::owner::Owner;
@@ -24,12 +24,13 @@ use headcount_data_dir::stored_scheme;
 use headcount_data_dir::stores::options;
 use headcount_data_dir::system::raise_files_limit;
 use headcount_model::plural::counted;
-use headcount_model::{Horizon, ItemHash, Partitioning};
+use headcount_model::{Horizon, ItemHash, KEYS_FILE, Partitioning};
 use headcount_replication::{CounterName, Division, Epoch, Origin, Restored, Service};
 use headcount_runtime::clock::now_ms;
 use headcount_store::data_dir::{DataDir, ExpectedOwner, LOCAL_COUNTER};
 use headcount_store::disk::{
-    BackupCheck, BackupDir, BackupError, BackupLabel, BackupSummary, RestoredDir, salvage,
+    BACKUP_KEYS_FILE, BackupCheck, BackupDir, BackupError, BackupLabel, BackupSummary, RestoredDir,
+    salvage,
 };
 use headcount_store::verify::Recount;
 use headcount_store::{StoreError, StoreReader, origin};
@@ -61,7 +62,8 @@ type Chunks<'a> = Box<dyn Iterator<Item = Result<Vec<u8>, CopyError>> + 'a>;
 
 /// The source of a store's items.
 enum Content<'a> {
-    Dir(PathBuf),
+    /// A backup directory, with the generation to restore if a follower wrote it.
+    Dir(PathBuf, Option<u64>),
     /// The name of a file or a pipe, and its content.
     Stream(PathBuf, Chunks<'a>),
     Stopped(SourceStore),
@@ -113,13 +115,11 @@ pub fn restore(
         raise_files_limit();
         of_stopped(open_sources(from)?)
     } else if let Some(of) = set::partitioning(from)? {
-        of.all()
-            .map(|partition| of_set(from, (partition, of)))
-            .collect()
+        of_set(from, of)
     } else {
         let why = "not a backup directory: it has no file BACKUP, and no partitions";
         vec![Ok(
-            of_dir(from)?.ok_or_else(|| unusable(from.display(), why))?
+            of_dir(from, None)?.ok_or_else(|| unusable(from.display(), why))?
         )]
     };
     restore_all(from, inputs, to, memory_bytes, counter)
@@ -166,8 +166,16 @@ fn restore_all(
     let owner = Owner::of(data_dir);
     let mut made = Made::default();
     made.watch(data_dir);
+    let keys = from.join(BACKUP_KEYS_FILE);
+    copied.needs_keys |= keys.is_file();
     if copied.needs_keys {
-        mark_missing(data_dir).map_err(|error| unusable(data_dir.display(), error))?;
+        let failed = |error| unusable(data_dir.display(), error);
+        mark_missing(data_dir).map_err(failed)?;
+        // Of a cluster, only the coordinators read keys.
+        if counter.is_none() && keys.is_file() {
+            supply(&keys, data_dir).map_err(failed)?;
+            copied.has_keys = data_dir.join(KEYS_FILE).is_file();
+        }
     }
     if let Some(division) = &copied.division {
         stored_scheme::write(data_dir, division)?;
@@ -352,14 +360,14 @@ fn epoch_of(store: &str, keys: u64) -> Epoch {
 fn make(input: Input<'_>, to: &Piece, memory_bytes: usize) -> Result<BackupSummary, CopyError> {
     let (backup, chunks): (_, Chunks<'_>) = match input.content {
         Content::Stopped(source) => return copy(&source, input.label, to, memory_bytes),
-        Content::Dir(dir) => {
-            let chunks = BackupDir::read(&dir).map_err(|error| match error {
+        Content::Dir(dir, generation) => {
+            let chunks = BackupDir::read_of(&dir, generation).map_err(|error| match error {
                 BackupError::Store(StoreError::Io(failed))
                     if failed.source.kind() == io::ErrorKind::NotFound =>
                 {
                     CopyError::Damaged(StoreError::Io(failed))
                 }
-                error => error.into(),
+                error => blame_backup(&dir, error),
             })?;
             (
                 dir,
@@ -485,21 +493,41 @@ fn of_stopped(sources: Vec<SourceStore>) -> Vec<Result<Input<'static>, CopyError
     sources.into_iter().map(input).collect()
 }
 
-fn of_set(set: &Path, part: PartitionOf) -> Result<Input<'static>, CopyError> {
-    of_dir(&set::dir_to_read(set, part))?.ok_or_else(|| {
-        let name = place(part.0, part.1);
-        let why = format!("not restored: it has no backup of {name}; put one there");
-        unusable(set.display(), why)
-    })
+fn of_set(set: &Path, of: Partitioning) -> Vec<Result<Input<'static>, CopyError>> {
+    let dirs = Vec::from_iter(
+        of.all()
+            .map(|partition| set::dir_to_read(set, (partition, of))),
+    );
+    let generations = Vec::from_iter(dirs.iter().map(|dir| BackupDir::generations(dir)));
+    let generation = set::common_generation(&generations);
+    let input = |(partition, dir): (_, &PathBuf)| {
+        of_dir(dir, generation)?.ok_or_else(|| {
+            let name = place(partition, of);
+            let why = format!("not restored: it has no backup of {name}; put one there");
+            unusable(set.display(), why)
+        })
+    };
+    let mut inputs = Vec::from_iter(of.all().zip(&dirs).map(input));
+    if generation.is_some() {
+        // A follower copies the partitions one after the other, but they are one backup.
+        let times = inputs.iter().flatten().map(|input| input.label.taken_at_ms);
+        let as_of_ms = times.min().unwrap_or_default();
+        let origins = inputs
+            .iter_mut()
+            .flatten()
+            .flat_map(|it| &mut it.label.origin);
+        (origins.flat_map(|it| &mut it.restored)).for_each(|it| it.taken_at_ms = as_of_ms);
+    }
+    inputs
 }
 
-fn of_dir(dir: &Path) -> Result<Option<Input<'static>>, CopyError> {
-    let label = BackupDir::label(dir).map_err(|error| blame_backup(dir, error))?;
+fn of_dir(dir: &Path, generation: Option<u64>) -> Result<Option<Input<'static>>, CopyError> {
+    let label = BackupDir::label_of(dir, generation).map_err(|error| blame_backup(dir, error))?;
     Ok(label.map(|mut label| {
         label.counter = fs::read_to_string(dir.join(COUNTER_FILE_NAME)).unwrap_or(label.counter);
         Input {
             label,
-            content: Content::Dir(dir.to_owned()),
+            content: Content::Dir(dir.to_owned(), generation),
         }
     }))
 }

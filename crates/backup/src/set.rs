@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::{CopyError, unusable};
@@ -15,10 +16,14 @@ use headcount_data_dir::consistency::PartitionOf;
 use headcount_data_dir::partition_dirs::{is_used, named_dirs, part_of};
 use headcount_model::plural::counted;
 use headcount_model::{KEYS_FILE, Partitioning};
+use headcount_store::disk::BACKUP_KEYS_FILE;
 use headcount_store::{LOCK_FILE, StoreError, make_dir};
 
 /// The file that a backup of all partitions locks.
 const LOCK: &str = ".lock";
+
+/// The file whose shared lock keeps a follower from deleting files. The manual names it.
+const HOLD: &str = ".hold";
 
 /// An empty marker file that exists while a reopening leaves the partitions inconsistent.
 const TORN: &str = ".torn";
@@ -109,7 +114,7 @@ pub(crate) fn is_set(dir: &Path) -> bool {
 /// backup on a file system without locks is read anyway.
 pub(crate) fn hold(dir: &Path) -> Result<Vec<File>, CopyError> {
     let locks = [LOCK, LOCK_FILE].map(|name| File::open(dir.join(name)));
-    let locks = Vec::from_iter(locks.into_iter().flatten());
+    let mut locks = Vec::from_iter(locks.into_iter().flatten());
     let is_taken = |lock: &File| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
     if locks.iter().any(is_taken) {
         Err(unusable(
@@ -117,8 +122,25 @@ pub(crate) fn hold(dir: &Path) -> Result<Vec<File>, CopyError> {
             "a backup is being made there; try again once that has ended",
         ))
     } else {
+        // A follower has this lock only while it deletes.
+        locks.extend((File::open(dir.join(HOLD)).ok()).filter(|hold| hold.lock_shared().is_ok()));
         Ok(locks)
     }
+}
+
+/// Locks a follower's backup for deleting files; `None` while anybody [holds](hold) it.
+pub(crate) fn lock_to_delete(dir: &Path) -> io::Result<Option<File>> {
+    let mut options = File::options();
+    let hold = options.write(true).create(true).truncate(false).mode(0o600);
+    let hold = hold.open(dir.join(HOLD))?;
+    // On a file system without locks, nobody can hold the backup.
+    Ok((!matches!(hold.try_lock(), Err(TryLockError::WouldBlock))).then_some(hold))
+}
+
+/// The newest generation that a follower's backups of all partitions have.
+pub(crate) fn common_generation(each: &[Vec<u64>]) -> Option<u64> {
+    let is_common = |generation: &&u64| each.iter().all(|own| own.contains(generation));
+    each.first()?.iter().find(is_common).copied()
 }
 
 /// Creates or opens a backup set, and locks out other backups until the result is dropped.
@@ -127,7 +149,7 @@ pub(crate) fn open(set: &Path, of: Partitioning) -> Result<File, CopyError> {
     make_dir(set).map_err(failed)?;
     let names = fs::read_dir(set).map_err(failed)?.flatten();
     let mut names = names.map(|entry| entry.file_name().to_string_lossy().into_owned());
-    let harmless = ["lost+found", LOCK_FILE, KEYS_FILE];
+    let harmless = ["lost+found", LOCK_FILE, KEYS_FILE, BACKUP_KEYS_FILE];
     let has = match partitioning(set)? {
         _ if is_used(set) => Some("the data of a node".to_owned()),
         Some(found) if found == of => None,

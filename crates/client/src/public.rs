@@ -204,6 +204,8 @@ pub struct Nodes {
     pub certificate_expires_ms: Option<u64>,
     /// When the last complete backup began, in milliseconds since the Unix epoch, if there was one.
     pub last_backup_ms: Option<u64>,
+    /// The time up to which a follower has copied, in milliseconds since the Unix epoch.
+    pub followed_backup_ms: Option<u64>,
     /// Why the coordinator takes no events and readings, if its clock is wrong.
     pub wrong_clock: Option<String>,
     /// The coordinator that decides a cluster's spends, while one holds the lock.

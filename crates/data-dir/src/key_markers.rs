@@ -3,15 +3,16 @@
 //! Invariant: a marker is removed only by a start with keys, or by the operator. A copy of a
 //! service's data gets the keys or a marker before it gets a store.
 //!
-//! Both markers are empty files, so they need no block on a full disk and cannot be torn:
+//! The markers are empty files, so they need no block on a full disk and cannot be torn:
 //!
 //! | file | meaning |
 //! |---|---|
 //! | `KEYS.missing` | A copy of a service with keys, which has not started with any yet. |
 //! | `KEYS.elsewhere` | The last start read the keys from the setting `keys-file`. |
+//! | `KEYS.heard` | A counter has heard a coordinator with keys. Only copies of its data need them. |
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -20,6 +21,7 @@ use headcount_model::{KEYS_FILE, KEYS_MISSING_FILE};
 use headcount_store::make_dir;
 
 const KEYS_ELSEWHERE_FILE: &str = "KEYS.elsewhere";
+const KEYS_HEARD_FILE: &str = "KEYS.heard";
 
 /// Also true for a link that leads nowhere: its target may be on another machine.
 fn is_there(path: &Path) -> bool {
@@ -46,7 +48,15 @@ pub fn signs_of_keys(data_dir: &Path) -> Vec<PathBuf> {
 /// Whether the service of `dir`, a data directory or one of its partitions, has keys.
 pub fn has_keys(dir: &Path) -> bool {
     let whole = whole_of(dir).map_or_else(|| dir.to_owned(), |(whole, _)| whole);
-    !signs_of_keys(&whole).is_empty()
+    !signs_of_keys(&whole).is_empty() || is_there(&whole.join(KEYS_HEARD_FILE))
+}
+
+/// Records in a counter's data directory that a coordinator has keys.
+pub fn note_heard(data_dir: &Path) -> io::Result<()> {
+    if is_there(&data_dir.join(KEYS_HEARD_FILE)) {
+        return Ok(());
+    }
+    mark(data_dir, KEYS_HEARD_FILE)
 }
 
 /// Whether the service of `data_dir` does not read its file `KEYS`.
@@ -69,8 +79,7 @@ fn mark(dir: &Path, name: &str) -> io::Result<()> {
 
 /// Gives the new directory `to` the keys of the data directory `from`, or else a marker.
 pub(crate) fn carry_over(from: &Path, to: &Path) -> io::Result<()> {
-    let keys = to.join(KEYS_FILE);
-    if !has_keys(from) || is_there(&keys) {
+    if !has_keys(from) || is_there(&to.join(KEYS_FILE)) {
         return Ok(());
     }
     mark_missing(to)?;
@@ -78,10 +87,28 @@ pub(crate) fn carry_over(from: &Path, to: &Path) -> io::Result<()> {
     if are_elsewhere(from) {
         return Ok(());
     }
-    let copied = fs::copy(from.join(KEYS_FILE), &keys).and_then(|_| File::open(&keys)?.sync_all());
-    match copied {
+    supply(&from.join(KEYS_FILE), to)
+}
+
+/// Gives `to`, which is [marked](mark_missing), a copy of the file of keys `from`, if that can be
+/// read. Keys that `to` has already stay.
+pub fn supply(from: &Path, to: &Path) -> io::Result<()> {
+    let keys = to.join(KEYS_FILE);
+    let copy = || {
+        let text = fs::read(from)?;
+        let mut options = File::options();
+        let mut file = options
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&keys)?;
+        file.write_all(&text)?;
+        file.sync_all()?;
+        File::open(to)?.sync_all()
+    };
+    match if is_there(&keys) { Ok(()) } else { copy() } {
         Ok(()) => fs::remove_file(to.join(KEYS_MISSING_FILE)),
-        // Missing or unreadable keys must not stop a salvage. The marker keeps the copy locked.
+        // Missing or unreadable keys must not stop a copy. The marker keeps it locked.
         Err(_) if is_there(&keys) => fs::remove_file(&keys),
         Err(_) => Ok(()),
     }

@@ -219,6 +219,11 @@ impl App {
             .max()
     }
 
+    /// How current a follower's backup was at its last report.
+    pub(crate) fn followed_backup_ms(&self) -> Option<u64> {
+        self.backups.as_deref()?.followed_to_ms()
+    }
+
     /// Whether a tenant is erased, as far as the coordinator has learned from reads.
     pub(crate) async fn is_erased(&self, tenant: &str) -> bool {
         let erased = self.coordinator.learn_erased().await;

@@ -1,5 +1,5 @@
-//! `/internal/v1/backup`: streams a backup of a store of this node, and lists the stores that make
-//! up the service.
+//! `/internal/v1/backup`: streams a backup of a store of this node, lists the stores that make up
+//! the service, and tells a follower what is new.
 //!
 //! Invariant: only operators get a backup. They authenticate with the cluster secret or, if the
 //! node has none, with a secret from a file that only the node's user can read. A local connection
@@ -29,11 +29,12 @@ use headcount_coordinator::{CounterInfo, PartitionedCoordinator};
 use headcount_model::Partition;
 use headcount_replication::CounterName;
 use headcount_rpc::messages::{
-    BACKUP_DONE_PATH, BACKUP_PATH, BACKUP_PLAN_PATH, BackupDone, BackupPlan, BackupRequest,
-    PlannedStore, SecretFile,
+    BACKUP_CHANGES_PATH, BACKUP_DONE_PATH, BACKUP_FOLLOW_PATH, BACKUP_PATH, BACKUP_PLAN_PATH,
+    BackupDone, BackupPlan, BackupRequest, ChangesRequest, Followed, PlannedStore, SecretFile,
 };
 use headcount_rpc::{BackupRefused, BackupSource, QueryError, Status};
 use headcount_runtime::clock::now_ms;
+use headcount_runtime::workers::off_workers_if;
 
 /// Request bodies are small: they list at most the runs of one store.
 const BODIES: BodyLimits = BodyLimits {
@@ -52,7 +53,16 @@ pub trait LastBackup: Send + Sync {
 
     /// Records when a newly completed backup began.
     fn record(&self, taken_at_ms: u64);
+
+    /// How current a follower's backup was at its last report; `None` if there was none.
+    fn followed_to_ms(&self) -> Option<u64>;
+
+    /// Records a follower's report.
+    fn record_followed(&self, as_of_ms: u64);
 }
+
+/// Answers a follower's request at a Unix time in milliseconds. It blocks on the disk.
+pub type ReadChanges = Arc<dyn Fn(&[u8], u64) -> Result<Vec<u8>, String> + Send + Sync>;
 
 /// The secret with which operators authenticate.
 pub enum BackupSecret {
@@ -72,6 +82,8 @@ pub struct BackupStore {
     pub is_part: bool,
     /// Produces the store's backups.
     pub source: Arc<dyn BackupSource>,
+    /// Only the stores of a single node can be followed.
+    pub changes: Option<ReadChanges>,
 }
 
 /// The stores of a node, which change while partitions move. Clones share them.
@@ -178,7 +190,12 @@ impl Backups {
 
     /// When the last complete backup that was reported to this node began.
     pub(crate) fn last_ms(&self) -> Option<u64> {
-        self.last.as_ref()?.taken_at_ms()
+        self.last.as_ref()?.taken_at_ms().max(self.followed_to_ms())
+    }
+
+    /// How current a follower's backup was at its last report.
+    pub(crate) fn followed_to_ms(&self) -> Option<u64> {
+        self.last.as_ref()?.followed_to_ms()
     }
 }
 
@@ -197,7 +214,9 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>(
         Source::Stores { .. } => own
             .plain(Needed::Nothing, Method::GET, BACKUP_PATH, get_secret_file)
             .signed(guard, Method::POST, BACKUP_PATH, back_up)
-            .signed(guard, Method::POST, BACKUP_DONE_PATH, record_done),
+            .signed(guard, Method::POST, BACKUP_DONE_PATH, record_done)
+            .signed(guard, Method::POST, BACKUP_FOLLOW_PATH, record_followed)
+            .signed(guard, Method::POST, BACKUP_CHANGES_PATH, changes),
     };
     let own = own.signed(guard, Method::GET, BACKUP_PLAN_PATH, plan);
     table.merge(own, backups)
@@ -234,9 +253,10 @@ async fn plan(State(backups): State<Arc<Backups>>) -> Result<Response, Problem> 
         Source::Cluster(coordinator) => coordinator.parts(),
         Source::Stores { stores, .. } => {
             let plan = stores.plan.read().as_ref().map(|plan| plan());
-            return plan
-                .map(|plan| message(&BackupPlan { needs_keys, ..plan }))
-                .ok_or_else(|| Problem::not_ready("This node has no store yet.".to_owned()));
+            let no_store = || Problem::not_ready("This node has no store yet.".to_owned());
+            let mut plan = plan.ok_or_else(no_store)?;
+            plan.needs_keys |= needs_keys;
+            return Ok(message(&plan));
         }
     };
     let mut stores = Vec::new();
@@ -301,6 +321,37 @@ async fn record_done(
     let last = backups.last.as_ref().ok_or_else(Problem::not_found)?;
     last.record(done.taken_at_ms);
     Ok(message(&done))
+}
+
+/// Records how current a follower is, and answers with the plan.
+async fn record_followed(
+    State(backups): State<Arc<Backups>>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
+    let followed: Followed = receive(&backups.bodies, &headers, body).await?;
+    if let Some((last, as_of_ms)) = backups.last.as_ref().zip(followed.as_of_ms) {
+        last.record_followed(as_of_ms);
+    }
+    plan(State(backups)).await
+}
+
+async fn changes(
+    State(backups): State<Arc<Backups>>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
+    let Source::Stores { stores, .. } = &backups.source else {
+        return Err(Problem::not_found());
+    };
+    let request: ChangesRequest = receive(&backups.bodies, &headers, body).await?;
+    let of_counter =
+        |store: &BackupStore| (store.changes.clone()).filter(|_| store.counter == request.counter);
+    let read = stores.stores.read().iter().find_map(of_counter);
+    let read = read.ok_or_else(Problem::not_found)?;
+    let changes = off_workers_if(true, || read(&request.has, now_ms()));
+    let headers = [(header::CONTENT_TYPE, "application/octet-stream")];
+    Ok((headers, changes.map_err(Problem::store_unreadable)?).into_response())
 }
 
 /// The store that a request is for.

@@ -49,7 +49,9 @@ mod service_id;
 mod slow_spends;
 
 pub use app::{App, HttpLimits};
-pub use backup::{BackupSecret, BackupStore, BackupStores, Backups, LastBackup, WriteSecret};
+pub use backup::{
+    BackupSecret, BackupStore, BackupStores, Backups, LastBackup, ReadChanges, WriteSecret,
+};
 pub use body::BodyLimits;
 pub use connection::audit::AuditLog;
 pub use connection::tls::{Certificate, CertificateError};

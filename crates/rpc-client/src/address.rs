@@ -122,9 +122,20 @@ impl Address {
         sent: OutgoingRequest,
         timeout: Duration,
     ) -> Result<Bytes, RequestFailure> {
+        (self.fetch_within(path, sent, timeout, ANSWER_BYTES_MAX)).await
+    }
+
+    /// Like [`Self::fetch`], for a body of up to `bytes_max`.
+    pub(crate) async fn fetch_within(
+        &self,
+        path: &str,
+        sent: OutgoingRequest,
+        timeout: Duration,
+        bytes_max: usize,
+    ) -> Result<Bytes, RequestFailure> {
         let asked = async {
             let mut answered = self.send(path, sent).await?;
-            let body = gather(&mut answered.response, ANSWER_BYTES_MAX).await?;
+            let body = gather(&mut answered.response, bytes_max).await?;
             answered.check(Some(&body))?;
             Ok(body)
         };

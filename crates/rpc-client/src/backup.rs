@@ -109,7 +109,7 @@ impl<'a> BackupClient<'a> {
         Ok(())
     }
 
-    async fn secret(self) -> Result<ClusterSecret, BackupFailure> {
+    pub(crate) async fn secret(self) -> Result<ClusterSecret, BackupFailure> {
         match self.secret {
             Some(secret) => Ok(secret.clone()),
             None => local_secret(self.url).await,

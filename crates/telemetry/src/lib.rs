@@ -61,6 +61,9 @@ metrics! {
         "Next expiry of a valid API key, in seconds since the Unix epoch; absent if none expires";
     LAST_BACKUP: Gauge "headcount_last_backup_timestamp_seconds" [],
         "Start of the last complete backup, in seconds since the Unix epoch; absent before one";
+    FOLLOWED_BACKUP: Gauge "headcount_followed_backup_timestamp_seconds" [],
+        "Time up to which `backup --follow` has copied, in seconds since the Unix epoch; absent \
+         without a follower";
     READY: Gauge "headcount_ready" ["for"],
         "Whether the node is ready for `writes` and for `reads`, as in `GET /readyz`";
     ITEMS_ACCEPTED: Counter "headcount_items_accepted_total" [],

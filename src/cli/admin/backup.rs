@@ -8,13 +8,16 @@ use std::path::Path;
 use serde::Serialize;
 use serde_json::json;
 
+use super::follow::{await_follower, follow};
 use crate::cli::client::retry::warn;
 use crate::cli::output::print::{print, print_error, print_json, write_output};
 use crate::cli::output::progress::ProgressLine;
 use crate::cli::{BackupArgs, RestoreArgs};
 use crate::config::flags_of;
 use crate::node::BackupSummary;
-use headcount_backup::{Cause, Copied, CopyError, ForCounter, TornBackup, back_up, back_up_to};
+use headcount_backup::{
+    Cause, Copied, CopyError, ForCounter, TornBackup, back_up, back_up_to, is_followed,
+};
 use headcount_calendar::UtcTime;
 use headcount_client::{ClientError, Retries};
 use headcount_data_dir::consistency::date;
@@ -23,7 +26,7 @@ use headcount_model::plural::counted;
 use headcount_model::{Horizon, shell_word};
 
 /// The path argument that selects standard input or standard output.
-const STREAM: &str = "-";
+pub(super) const STREAM: &str = "-";
 
 /// How often a transfer may break. It also breaks, each time, if the node's files are damaged.
 const BROKEN_TRANSFERS_MAX: usize = 3;
@@ -70,6 +73,10 @@ const NICE: i32 = 19;
 /// # Errors
 /// The node refuses, the connection breaks, or the backup can't be written.
 pub(crate) async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
+    // A follower needs little CPU time, but must get it also while the service is busy.
+    if args.follow {
+        return Err(follow(args).await);
+    }
     // Yield the CPU to a service on the same machine. A failure only slows that service's clients.
     let _ = rustix::process::setpriority_process(None, NICE);
     let secret = args.secret.cluster_secret_file.as_ref();
@@ -91,6 +98,9 @@ pub(crate) async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
             print_error(&format!("wrote a backup of {}", size(bytes)));
         }
         return Ok(true);
+    }
+    if args.counter.is_none() && is_followed(Path::new(&args.to)) {
+        return await_follower(args, &progress).await;
     }
     let copied = progress.during(into_directory(args, &progress)).await?;
     progress.clear();
@@ -236,9 +246,11 @@ fn next_step(args: &RestoreArgs, copied: &Copied) -> String {
             start_of(path, count as u16)
         ),
     };
-    if copied.needs_keys {
+    if copied.has_keys {
+        format!("The API keys are in {dir} too. Start {start}.")
+    } else if copied.needs_keys {
         format!(
-            "The service had API keys, which no backup contains: put its file KEYS into {dir}, or \
+            "The service had API keys, which this backup lacks: put its file KEYS into {dir}, or \
              set keys-file. Then start {start}."
         )
     } else {
@@ -289,6 +301,6 @@ pub(crate) fn and_readings(ids: u64) -> String {
     }
 }
 
-fn size(bytes: u64) -> String {
+pub(super) fn size(bytes: u64) -> String {
     indicatif::HumanBytes(bytes).to_string()
 }

@@ -4,6 +4,7 @@
 //! work on stores and on the broker.
 
 pub(crate) mod backup;
+mod follow;
 pub(crate) mod keys;
 pub(crate) mod operator;
 pub(crate) mod operator_args;

@@ -131,6 +131,9 @@ pub(crate) struct BackupArgs {
     /// Back up only this replica, such as c1-p3.
     #[arg(long, value_name = "NAME", value_parser = counter)]
     pub counter: Option<CounterName>,
+    /// Keep the backup of a single node current, until this command is stopped.
+    #[arg(long, conflicts_with = "counter")]
+    pub follow: bool,
     /// Maximum transfer rate per second, so that the backup does not slow down posts.
     #[arg(long, value_name = "SIZE", default_value = "16MiB",
           value_parser = size("B", MIB..=TIB))]

@@ -87,6 +87,9 @@ struct ClusterStatus {
     last_backup_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     last_backup_ms_ago: Option<u64>,
+    /// The age of a follower's backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    followed_backup_ms_ago: Option<u64>,
     /// `None` if no counter answers, or the key may not read.
     #[serde(skip_serializing_if = "Option::is_none")]
     growth: Option<Growth>,
@@ -151,6 +154,7 @@ impl ClusterStatus {
             expired_before: nodes.expired_before,
             last_backup_ms: nodes.last_backup_ms,
             last_backup_ms_ago: nodes.last_backup_ms.map(|at| now_ms.saturating_sub(at)),
+            followed_backup_ms_ago: nodes.followed_backup_ms.map(|at| now_ms.saturating_sub(at)),
             notes: counters
                 .iter()
                 .flat_map(notes)
@@ -218,6 +222,10 @@ impl ClusterStatus {
         if let Some((at_ms, ago_ms)) = self.last_backup_ms.zip(self.last_backup_ms_ago) {
             let age = HumanDuration(Duration::from_millis(ago_ms));
             let _ = writeln!(text, "last backup: {age} ago, as of {}", date(at_ms));
+        }
+        if let Some(ago_ms) = self.followed_backup_ms_ago {
+            let age = HumanDuration(Duration::from_millis(ago_ms));
+            let _ = writeln!(text, "followed backup: {age} behind");
         }
         for (partition, why) in &self.partitions_down {
             let _ = writeln!(text, "partition {partition}: {why}");
@@ -557,6 +565,7 @@ mod tests {
             expired_before: None,
             last_backup_ms: None,
             last_backup_ms_ago: None,
+            followed_backup_ms_ago: None,
             reads: true,
             why_not_reads: None,
             partitions_down: BTreeMap::new(),

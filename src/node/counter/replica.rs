@@ -16,12 +16,13 @@ use crate::node::system::{barrier_epochs, new_life};
 use headcount_cluster::partitions::{ArrivingStore, OwnReplica, ReplicaState, RestoreGate};
 use headcount_cluster::{Connect, CounterNode, CounterSettings, Unadmitted};
 use headcount_counter::{CounterControl, CounterError, Handover};
+use headcount_data_dir::key_markers::note_heard;
 use headcount_data_dir::origins::{is_restored, is_unclaimed, keep_changes, settle_replica};
 use headcount_data_dir::partition_dirs::is_data_dir;
 use headcount_data_dir::replica_dirs::check_items;
 use headcount_data_dir::stores::open_store;
 use headcount_http::BackupStore;
-use headcount_log_amqp::{AmqpOptions, Announcement, Presence, Role};
+use headcount_log_amqp::{AmqpOptions, Announcement, Nodes, Presence, Role};
 use headcount_replication::Origin;
 use headcount_rpc::{Peer, Replica as _};
 use headcount_runtime::clock::now_ms;
@@ -36,6 +37,17 @@ pub(crate) struct Surroundings {
     /// Where the node listens.
     pub url: String,
     pub connect: Connect,
+}
+
+/// Records that the cluster has API keys, once a coordinator says so. Otherwise a backup through
+/// this counter could be restored as an open service.
+async fn note_keys(mut nodes: watch::Receiver<Arc<Nodes>>, data_dir: PathBuf) {
+    let heard = nodes.wait_for(|nodes| nodes.values().any(|node| node.announcement.has_keys));
+    if heard.await.is_ok()
+        && let Err(error) = note_heard(&data_dir)
+    {
+        tracing::warn!(%error, "the data directory does not record that there are API keys");
+    }
 }
 
 /// A running replica.
@@ -105,7 +117,11 @@ impl Replica {
             counter: node.counter.name().to_owned(),
             is_part: own.part.is_one_of_several(),
             source: Arc::new(node.backups(copy_files(reader.clone()))),
+            changes: None,
         };
+        let data_dir = config.store.dir.data_dir.clone();
+        let noting = note_keys(node.presence.nodes(), data_dir);
+        let keeping = async { tokio::join!(keeping, noting).0 };
         Ok(Self {
             counter: match arriving {
                 Some(_) => Arc::new(Unadmitted::new(node.counter.clone(), reader.clone())),

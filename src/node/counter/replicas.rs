@@ -22,11 +22,13 @@ use headcount_cluster::partitions::{
     partitions,
 };
 use headcount_counter::CounterError;
+use headcount_data_dir::key_markers::has_keys;
 use headcount_data_dir::partition_dirs::is_used;
 use headcount_data_dir::replica_dirs::own_replicas;
 use headcount_data_dir::{consistency, origins, stored_scheme};
 use headcount_http::{BackupStores, ServedCounters};
 use headcount_replication::CounterName;
+use headcount_rpc::messages::BackupPlan;
 use headcount_store::disk::{DiskStore, discard};
 
 /// Pause after a new replica did not start.
@@ -173,12 +175,16 @@ impl<'c> Replicas<'c> {
             .map(|replica| (replica.backups.counter.clone(), replica.origin.clone()));
         let origins = Vec::from_iter(origins);
         let parts = Arc::clone(&self.parts.borrow());
+        let data_dir = self.config.store.dir.data_dir.clone();
         self.backups.describe(move || {
             let now = origins
                 .iter()
                 .map(|(name, origin)| (name.clone(), origin.borrow().clone()));
             let division = parts.first().and_then(ClusterPart::division);
-            plan_of(&Vec::from_iter(now), division)
+            BackupPlan {
+                needs_keys: has_keys(&data_dir),
+                ..plan_of(&Vec::from_iter(now), division)
+            }
         });
         self.backups
             .set(present.map(|replica| replica.backups.clone()).collect());

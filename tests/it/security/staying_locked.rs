@@ -50,6 +50,10 @@ async fn a_restored_service_starts_only_with_keys_or_on_request() {
         add(&dir.join("data"), "ops", &["--scope=admin"]);
         back_up(&node, "b");
         drop(node);
+        assert_output(dir, "restore --from b --data-dir whole", 0, "keys are in");
+        assert_eq!(status(&dir.join("whole"), &[]).await, 401);
+        // A copy that lacks the keys must stay locked.
+        fs::remove_file(dir.join("b/BACKUP-KEYS")).expect("removed");
 
         for (command, to) in [
             ("restore --from b --data-dir", "restored"),
@@ -68,6 +72,7 @@ async fn a_restored_service_starts_only_with_keys_or_on_request() {
         assert_eq!(node.get("/tenants").await.status, 401);
         back_up(&node, "again");
         drop(node);
+        fs::remove_file(dir.join("again/BACKUP-KEYS")).expect("removed");
         assert_output(
             dir,
             "restore --from again --data-dir second",

@@ -8,6 +8,7 @@ pub(crate) mod damaged_backup;
 pub(crate) mod data_dir;
 pub(crate) mod events;
 pub(crate) mod expiry;
+pub(crate) mod following;
 pub(crate) mod forgetting;
 pub(crate) mod full_disk;
 pub(crate) mod off_site;

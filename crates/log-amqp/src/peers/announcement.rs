@@ -99,6 +99,9 @@ pub struct Announcement {
     /// A counter's own service claim, or the claims that a coordinator relays from all partitions.
     #[serde(skip_serializing_if = "is_default")]
     pub services: Vec<ServiceClaim>,
+    /// Whether a coordinator requires API keys.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_keys: bool,
     /// Whether a coordinator holds the [lock](crate::SpendLock) for deciding spends.
     #[serde(skip_serializing_if = "is_default")]
     pub holds_spend_lock: bool,

@@ -73,6 +73,10 @@ pub const BACKUP_PATH: &str = "/internal/v1/backup";
 pub const BACKUP_PLAN_PATH: &str = "/internal/v1/backup/plan";
 /// The path where operators report a complete backup.
 pub const BACKUP_DONE_PATH: &str = "/internal/v1/backup/done";
+/// `POST` a [`Followed`] to a single node, and get its [`BackupPlan`].
+pub const BACKUP_FOLLOW_PATH: &str = "/internal/v1/backup/follow";
+/// `POST` a [`ChangesRequest`] to a single node, and get what is new in that store.
+pub const BACKUP_CHANGES_PATH: &str = "/internal/v1/backup/changes";
 /// The path where operators accept losses.
 pub const LOSS_PATH: &str = "/internal/v1/loss";
 /// The path where the holder of the spend lock receives the spends of other coordinators.
@@ -136,6 +140,26 @@ pub struct BackupPlan {
     /// Whether the service has API keys, as far as the node knows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_keys: bool,
+    /// A single node's file of API keys, which has their hashes, if the node can read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<String>,
+}
+
+/// A follower's report, with which it begins each round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Followed {
+    /// The backup has everything that was acknowledged before this time of the service's clock, in
+    /// milliseconds since the Unix epoch; `None` while it is behind.
+    pub as_of_ms: Option<u64>,
+}
+
+/// A follower's request for what is new in a store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangesRequest {
+    /// The counter whose store is meant.
+    pub counter: String,
+    /// What the follower has, in the format of `headcount-store`.
+    pub has: Vec<u8>,
 }
 
 /// A store that can be backed up.

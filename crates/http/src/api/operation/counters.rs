@@ -37,6 +37,11 @@ pub(crate) struct CountersAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     last_backup_ms: Option<u64>,
+    /// The backup of `headcount backup --follow` has everything from before this time, in
+    /// milliseconds since the Unix epoch; absent if no follower has ever reported.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    followed_backup_ms: Option<u64>,
     /// Why this node rejects events and readings; absent while its clock is plausible.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
@@ -357,6 +362,7 @@ pub(crate) async fn get_counters(State(app): State<Arc<App>>, grant: Grant) -> W
     json(&CountersAnswer {
         expired_before: horizon.unwrap_or_default(),
         last_backup_ms: app.last_backup_ms(&counters),
+        followed_backup_ms: app.followed_backup_ms(),
         wrong_clock: clock::check()
             .err()
             .map(|problem| problem.kind_and_detail().1),

@@ -128,8 +128,11 @@ pub(crate) fn report_connected(is_connected: bool) {
     metrics::gauge!(telemetry::BROKER_CONNECTED).set(flag(is_connected));
 }
 
-/// Sets the time of the last complete backup. Before the first one, the gauge is absent.
-pub(crate) fn report_last_backup(taken_at_ms: Option<u64>) {
+/// Sets the times of the last complete backup and of a follower's, if there are any.
+pub(crate) fn report_backups(taken_at_ms: Option<u64>, followed_to_ms: Option<u64>) {
+    if let Some(followed_to_ms) = followed_to_ms {
+        metrics::gauge!(telemetry::FOLLOWED_BACKUP).set(seconds(followed_to_ms));
+    }
     if let Some(taken_at_ms) = taken_at_ms {
         metrics::gauge!(telemetry::LAST_BACKUP).set(seconds(taken_at_ms));
     }

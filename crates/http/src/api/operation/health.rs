@@ -338,7 +338,7 @@ pub(crate) async fn get_metrics(State(app): State<Arc<App>>) -> Response {
     let counters = app.coordinator.counters().await;
     counters.iter().for_each(gauges::report);
     gauges::report_process(&counters);
-    gauges::report_last_backup(app.last_backup_ms(&counters));
+    gauges::report_backups(app.last_backup_ms(&counters), app.followed_backup_ms());
     let (refuses_posts, inexact_reason) = reasons(&app, &counters);
     gauges::report_ready(refuses_posts.is_none(), inexact_reason.is_none());
     app.coordinator.report();
