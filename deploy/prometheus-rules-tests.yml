@@ -373,6 +373,32 @@ tests:
               description: "Run headcount backup, and read its error. With the .deb: journalctl -u headcount-backup."
   - interval: 1m
     input_series:
+      - series: 'headcount_followed_backup_timestamp_seconds{instance="stopped"}'
+        values: '0+0x10'
+      - series: 'headcount_last_backup_timestamp_seconds{instance="stopped"}'
+        values: '0+0x10'
+      - series: 'headcount_followed_backup_timestamp_seconds{instance="current"}'
+        values: '0+60x10'
+      - series: 'headcount_last_backup_timestamp_seconds{instance="current"}'
+        values: '0+60x10'
+      - series: 'headcount_followed_backup_timestamp_seconds{instance="given-up"}'
+        values: '-90000+0x10'
+      - series: 'headcount_last_backup_timestamp_seconds{instance="given-up"}'
+        values: '0+0x10'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: HeadcountFollowerBehind
+      - eval_time: 5m
+        alertname: HeadcountFollowerBehind
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: stopped
+            exp_annotations:
+              summary: "The followed backup of stopped is more than a minute behind"
+              description: "Read the output of headcount backup --follow. With the .deb: journalctl -u headcount-follow."
+  - interval: 1m
+    input_series:
       - series: 'headcount_store_disk_free_bytes{instance="small"}'
         values: '1e9x60'
       - series: 'headcount_store_disk_bytes{instance="small"}'

@@ -189,6 +189,17 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within two weeks, or has expired"
           description: "Replace tls-cert-file and tls-key-file, which needs no restart. Probes stay ready while clients refuse an expired certificate."
+      # A follower counts as given up once other backups have continued without it for a day.
+      - alert: HeadcountFollowerBehind
+        expr: >-
+          time() - headcount_followed_backup_timestamp_seconds > 60
+          and headcount_last_backup_timestamp_seconds - headcount_followed_backup_timestamp_seconds < 24 * 3600
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The followed backup of {{ $labels.instance }} is more than a minute behind"
+          description: "Read the output of headcount backup --follow. With the .deb: journalctl -u headcount-follow."
       - alert: HeadcountBackupOld
         expr: time() - headcount_last_backup_timestamp_seconds > 26 * 3600
         labels:

@@ -16,7 +16,7 @@ rm -rf "$stage"
 mkdir -p "$out"
 cp -R packaging/. LICENSE-* THIRD-PARTY-NOTICES.txt rust-toolchain.toml "$stage"
 sed "s/^version = .*/version = \"$version\"/" packaging/Cargo.toml >"$stage/Cargo.toml"
-units='headcount.service headcount-backup.service headcount-backup.timer'
+units='headcount.service headcount-backup.service headcount-backup.timer headcount-follow.service'
 for unit in $units; do sed 's|/usr/local/bin/|/usr/bin/|' "deploy/$unit" >"$stage/debian/$unit"; done
 clients/build.sh "$out"
 cargo package --locked --allow-dirty --no-verify --target-dir "$stage/target" \

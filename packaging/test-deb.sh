@@ -48,19 +48,22 @@ sha256sum </usr/bin/headcount | cmp - headcount.sum
 test -s /usr/share/man/man1/headcount-serve.1.gz
 test -L /etc/systemd/system/multi-user.target.wants/headcount.service
 test ! -L /etc/systemd/system/timers.target.wants/headcount-backup.timer
+test ! -L /etc/systemd/system/multi-user.target.wants/headcount-follow.service
 if command -v systemd-analyze >/dev/null; then systemd-analyze verify /lib/systemd/system/headcount*; fi
 CURLS=curls serve
 
-# The command of the backup's unit, in which systemd reads $$ as $.
+# The command of a backup's unit, in which systemd reads $$ as $.
 back_up() {
-    command=$(sed -n 's/^ExecStart=//p' /lib/systemd/system/headcount-backup.service | sed 's/\$\$/$/')
+    command=$(sed -n 's/^ExecStart=//p' /lib/systemd/system/headcount-$1.service | sed 's/\$\$/$/')
+    shift
     setpriv --reuid headcount --regid headcount --clear-groups env HEADCOUNT_LISTEN=$socket "$@" sh -c "$command"
 }
 socket=unix:/var/lib/headcount/socket
 setpriv --reuid headcount --regid headcount --clear-groups env "$(setting Environment)" headcount serve --listen $socket &
 timeout 30 sh -c "until headcount health --ready --url $socket; do sleep 0.1; done" >/dev/null 2>&1
-back_up 2>&1 | grep 'BACKUP_TO: set it'
-back_up BACKUP_TO=/var/lib/headcount/backup | grep 'Backed up'
+back_up backup 2>&1 | grep 'BACKUP_TO: set it'
+back_up backup BACKUP_TO=/var/lib/headcount/backup | grep 'Backed up'
+back_up follow BACKUP_TO=/var/lib/headcount/backup timeout 5 | grep 'is current'
 kill $!
 wait $!
 
