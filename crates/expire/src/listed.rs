@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use headcount_client::{ClientError, ListedReading, ReadingsParams};
-use headcount_model::Decimal;
+use headcount_model::{Decimal, RESERVED_DIMENSION};
 use jiff::Timestamp;
 
 use crate::error::Error;
@@ -43,9 +43,11 @@ impl ListedAmounts {
         let mut listed = Self::default();
         let mut added = Ok(());
         for tenant in tenants {
+            // A list has the estimates of open reservations, but a meter's read does not.
             let period = ReadingsParams::default()
                 .start(from.to_string())
-                .to(to.to_string());
+                .to(to.to_string())
+                .filter(RESERVED_DIMENSION, "");
             let add = |reading| {
                 if added.is_ok() {
                     added = listed.add(tenant, reading);

@@ -325,6 +325,10 @@ fn a_tenant_with_very_many_meters_is_listed_instead_of_read_meter_by_meter() {
     rows.extend([
         reading("other", 5, JUNE, 40),
         reading("wide", 7, END_OF_MAY, -9),
+        json!({"tenant": "wide", "id": "estimate", "time": END_OF_MAY, "values": {"m7": 4_000},
+            "dimensions": {"headcount_reserved": "true"}})
+        .to_string()
+            + "\n",
     ]);
     load(node.url(), &rows, "");
     let url = node.url().to_owned();
