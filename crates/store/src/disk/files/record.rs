@@ -95,8 +95,9 @@ pub(crate) fn encode(
         out.extend_from_slice(&(older.len() as u32).to_le_bytes());
         out.extend(older.iter().flat_map(|earliest| earliest.0.to_le_bytes()));
         out.extend_from_slice(&0_u32.to_le_bytes());
-        for readings in staged.all_readings() {
-            readings.encode(out);
+        // A commit without readings may go to a segment of version 2.
+        if staged.has_readings() {
+            (staged.all_readings().iter()).for_each(|readings| readings.encode(out));
         }
     }
     let payload = out.get(HEAD_BYTES..).unwrap_or_default();
