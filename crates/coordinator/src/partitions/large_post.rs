@@ -94,14 +94,19 @@ impl PartitionedCoordinator {
         }
         let sample = (0..SAMPLE_READINGS).map(|at| {
             let (tenant, row) = readings.get(at * readings.len() / SAMPLE_READINGS);
-            (tenant.into(), row.hash)
+            (tenant, row.hash)
         });
-        let query = MeterQuery {
-            question: MeterQuestion::Flushed(sample.collect()),
-            key: None,
-        };
         let mut flushed = 0;
-        for part in self.parts() {
+        for (partition, part) in self.partitioning.all().zip(self.parts()) {
+            let own = (sample.clone()).filter(|(tenant, hash)| {
+                self.partitioning.of_tenant(tenant.as_str()).of(hash) == partition
+            });
+            let query = MeterQuery {
+                question: MeterQuestion::Flushed(
+                    own.map(|(tenant, hash)| (tenant.into(), hash)).collect(),
+                ),
+                key: None,
+            };
             for member in part.inner.members.member_set().iter() {
                 let nothing = ReadRequirement::default();
                 let answer = timeout(SAMPLE_TIMEOUT, query.ask(&*member.replica, &nothing)).await;
@@ -133,7 +138,7 @@ impl PartitionedCoordinator {
         let fits = bytes <= options.batch_bytes_max;
         // A post keeps its readings for its answer, so no part frees their memory.
         let has_readings = !items.readings().is_empty();
-        let admitted = self.admit(submitter, items)?;
+        let admitted = self.admit(submitter, items, !fits)?;
         if fits {
             return Ok(vec![admitted]);
         }

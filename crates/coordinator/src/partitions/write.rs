@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use super::PartitionedCoordinator;
 use crate::pacing::backlog::Priority;
 use crate::pacing::{Paced, Pacer};
-use crate::write::admission::{Submitter, Ticket};
+use crate::write::admission::{Submitter, Ticket, waiting_bytes};
 use crate::{Sender, WriteError, WriteReceipt};
 use headcount_model::{GroupedItems, Partition};
 use headcount_replication::{Epoch, Token, TokenEntries};
@@ -107,14 +107,18 @@ impl PartitionedCoordinator {
             return Box::pin(self.write_large(submitter, items, timeout, pacer)).await;
         }
         if let Some(paced) = pacer.and_then(|pacer| pacer.paced(&items)) {
-            let admitted = self.admit(submitter, items).inspect_err(count_rejected)?;
+            let admitted = self
+                .admit(submitter, items, false)
+                .inspect_err(count_rejected)?;
             return Box::pin(self.append_paced(admitted, paced, timeout)).await;
         }
         if !self.is_partitioned() || items.is_empty() {
             let writer = &self.part(Partition(0)).inner.writer;
             return writer.write(submitter, items, timeout).await;
         }
-        let admitted = self.admit(submitter, items).inspect_err(count_rejected)?;
+        let admitted = self
+            .admit(submitter, items, false)
+            .inspect_err(count_rejected)?;
         self.append(admitted, timeout).await
     }
 
@@ -138,6 +142,7 @@ impl PartitionedCoordinator {
         &self,
         submitter: Submitter,
         items: GroupedItems,
+        is_cut: bool,
     ) -> Result<Vec<AdmittedShare>, WriteError> {
         let overall = Arc::new(Ticket::new(&self.overall, submitter, 0)?);
         let shares = match self.partitioning.only() {
@@ -145,7 +150,10 @@ impl PartitionedCoordinator {
             None => items.split(self.partitioning),
         };
         let admitted = shares.into_iter().map(|(partition, items)| {
-            let ticket = self.part(partition).inner.writer.admit(submitter, &items)?;
+            // A post keeps its readings for its answer, while its shares and parts have copies.
+            let copies = usize::from(is_cut || self.is_partitioned());
+            let bytes = waiting_bytes(&items) + copies * items.readings().memory_bytes();
+            let ticket = self.part(partition).inner.writer.admit(submitter, bytes)?;
             Ok(AdmittedShare {
                 partition,
                 items,

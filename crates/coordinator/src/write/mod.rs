@@ -257,17 +257,12 @@ impl Writer {
                 misses: Vec::new(),
             });
         }
-        let admitted = self.admit(submitter, &items);
+        let admitted = self.admit(submitter, waiting_bytes(&items));
         self.write_admitted(items, admitted, timeout).await
     }
 
-    /// Admits or rejects `items`, which must not be empty.
-    pub(super) fn admit(
-        &self,
-        submitter: Submitter,
-        items: &GroupedItems,
-    ) -> Result<Ticket, WriteError> {
-        let bytes = waiting_bytes(items);
+    /// Admits or rejects items that hold `bytes` while they wait.
+    pub(super) fn admit(&self, submitter: Submitter, bytes: usize) -> Result<Ticket, WriteError> {
         self.admission()
             .and_then(|to| Ticket::new(to, submitter, bytes))
     }
