@@ -54,7 +54,7 @@ CURLS=curls serve
 
 # The command of a backup's unit, in which systemd reads $$ as $.
 back_up() {
-    command=$(sed -n 's/^ExecStart=//p' /lib/systemd/system/headcount-$1.service | sed 's/\$\$/$/')
+    command=$(sed -n 's/^ExecStart=//p' /lib/systemd/system/headcount-$1.service | sed 's/\$\$/$/g')
     shift
     setpriv --reuid headcount --regid headcount --clear-groups env HEADCOUNT_LISTEN=$socket "$@" sh -c "$command"
 }
@@ -64,6 +64,7 @@ timeout 30 sh -c "until headcount health --ready --url $socket; do sleep 0.1; do
 back_up backup 2>&1 | grep 'BACKUP_TO: set it'
 back_up backup BACKUP_TO=/var/lib/headcount/backup | grep 'Backed up'
 back_up follow BACKUP_TO=/var/lib/headcount/backup timeout 5 | grep 'is current'
+back_up follow BACKUP_TO=/var/lib/headcount/unmounted 2>&1 | grep "can't cd"
 kill $!
 wait $!
 

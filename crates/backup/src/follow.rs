@@ -4,6 +4,7 @@
 //! partitions have is never deleted. Only a reopening can tear partitions apart, so the generation
 //! is the service's count of reopenings, which was the same before and after their files were read.
 
+use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -85,6 +86,8 @@ struct Follower<'a> {
     targets: Vec<Target>,
     /// Whether the last failure was a lack of space.
     is_full: bool,
+    /// Whether there is a backup, and the last round has left it behind.
+    is_lagging: bool,
     /// Whether the directory's times are older than its content.
     is_unstamped: bool,
     /// The time up to which the last round has copied everything.
@@ -160,6 +163,8 @@ impl Follower<'_> {
         let (client, plan) = self.begin_round().await?;
         let share = ROUND.mul_f64(self.bytes_per_s as f64).as_secs() as usize / self.targets.len();
         let share = u32::try_from(share.max(PARTITION_BYTES_MIN)).unwrap_or(u32::MAX);
+        // After a purge or a restart, no new commit can be restored until all runs have come.
+        let share = if self.is_lagging { u32::MAX } else { share };
         let mut file_bytes = 0;
         for (store, Target { dir, .. }) in plan.stores.iter().zip(&mut self.targets) {
             let answer = client.changes(&store.counter, dir.request(share)?).await?;
@@ -180,10 +185,16 @@ impl Follower<'_> {
             self.is_unstamped = true;
         }
         self.end_round(&plan, generation)?;
+        let has_backup = |it: &Target| !it.dir.generations().is_empty();
+        self.is_lagging = self.as_of_ms.is_none() && self.targets.iter().all(has_backup);
         if self.targets.iter().any(|it| it.dir.is_behind()) {
             // The rate limits only runs. The journal must keep up with the service.
             let paced = Duration::from_secs_f64(file_bytes as f64 / self.bytes_per_s as f64);
-            return Ok(paced.min(ROUND));
+            return Ok(paced.min(if self.is_lagging {
+                Duration::ZERO
+            } else {
+                ROUND
+            }));
         }
         Ok(ROUND)
     }
@@ -221,8 +232,19 @@ impl Follower<'_> {
     }
 }
 
+/// A network mount may report that only at a sync, which is never [`StoreError::Full`].
+fn lacks_space(error: &CopyError) -> bool {
+    let CopyError::Backup(BackupError::Store(StoreError::Io(error) | StoreError::Full(error))) =
+        error
+    else {
+        return false;
+    };
+    matches!(error.source.kind(), StorageFull | QuotaExceeded)
+}
+
 /// Backs up the single node at `url` in the directory `to`, and keeps that backup current. Runs are
-/// copied at `bytes_per_s`. Once it has begun, it waits out failures of the node and of the disk.
+/// copied at `bytes_per_s`, unless the backup waits for them. Once it has begun, it waits out
+/// failures of the node and of the disk.
 ///
 /// Returns the failure that waiting cannot cure. The directory then has its last backup.
 pub async fn follow(
@@ -244,6 +266,7 @@ pub async fn follow(
         first: None,
         targets: Vec::new(),
         is_full: false,
+        is_lagging: false,
         is_unstamped: false,
         as_of_ms: None,
         received_bytes: 0,
@@ -275,8 +298,7 @@ pub async fn follow(
             }
             // Without its volume, the directory would be made again on another disk.
             Err(Failure::Target(error)) if has_begun && to.is_dir() => {
-                let is_full = |it: &_| matches!(it, CopyError::Backup(BackupError::Store(it)) if it.is_full());
-                follower.is_full = is_full(&error);
+                follower.is_full = lacks_space(&error);
                 follower.targets.clear();
                 (error, TARGET_PAUSE)
             }
@@ -319,16 +341,23 @@ pub async fn await_follower(
         let answer = client.changes(&store.counter, StoreHead::request()).await;
         heads.push(StoreHead::of_answer(&answer.map_err(|it| it.error)?)?);
     }
-    let _held = set::hold(to)?;
-    for (head, dir) in heads.iter().zip(&dirs) {
-        while !head.is_in(dir)? {
-            if Instant::now() >= deadline {
-                let why = "its follower is behind; see the output of headcount backup --follow";
-                return Err(unusable(to.display(), why));
-            }
-            sleep(ROUND / 5).await;
+    loop {
+        // A revocation may come after the first plan, so that the follower never has that one.
+        let now = client.report(None).await.map_err(|it| it.error)?;
+        // The follower deletes purged text only between two of these looks.
+        let held = set::hold(to)?;
+        let mut is_there = keys::has_keys_of(to, &now);
+        for (head, dir) in heads.iter().zip(&dirs) {
+            is_there &= head.is_in(dir)?;
         }
+        if is_there {
+            dirs.iter().try_for_each(|dir| FollowedDir::verify(dir))?;
+            return Ok(plan.now_ms);
+        } else if Instant::now() >= deadline {
+            let why = "its follower is behind; see the output of headcount backup --follow";
+            return Err(unusable(to.display(), why));
+        }
+        drop(held);
+        sleep(ROUND / 5).await;
     }
-    dirs.iter().try_for_each(|dir| FollowedDir::verify(dir))?;
-    Ok(plan.now_ms)
 }

@@ -17,13 +17,19 @@ use headcount_store::disk::BACKUP_KEYS_FILE;
 pub(crate) fn keep(dir: &Path, plan: &BackupPlan) -> Result<(), CopyError> {
     let path = dir.join(BACKUP_KEYS_FILE);
     let kept = match &plan.keys {
-        Some(text) if fs::read(&path).is_ok_and(|present| present == text.as_bytes()) => Ok(()),
+        Some(_) if has_keys_of(dir, plan) => Ok(()),
         Some(text) => replace(dir, text),
         // A node that can no longer read its keys may be losing its disk.
         None if plan.needs_keys || !path.exists() => Ok(()),
         None => fs::remove_file(&path),
     };
     kept.map_err(|error| unusable(path.display(), error))
+}
+
+/// Whether the copy in `dir` has the keys of `plan`, if that has any.
+pub(crate) fn has_keys_of(dir: &Path, plan: &BackupPlan) -> bool {
+    let copy = || fs::read_to_string(dir.join(BACKUP_KEYS_FILE)).ok();
+    plan.keys.is_none() || plan.keys == copy()
 }
 
 fn replace(dir: &Path, text: &str) -> io::Result<()> {

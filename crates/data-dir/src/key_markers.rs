@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `KEYS.missing` | A copy of a service with keys, which has not started with any yet. |
 //! | `KEYS.elsewhere` | The last start read the keys from the setting `keys-file`. |
-//! | `KEYS.heard` | A counter has heard a coordinator with keys. Only copies of its data need them. |
+//! | `KEYS.heard` | A counter has heard a coordinator with keys. Its backups need them. |
 
 use std::fs::{self, File};
 use std::io::{self, Write};

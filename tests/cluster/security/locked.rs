@@ -121,6 +121,9 @@ async fn a_cluster_with_keys_checks_voids_and_is_not_restored_open() {
         made.status.success().ok_or(made.stderr)
     })
     .await;
+    let follow = format!("backup --follow --to {backup} --cluster-secret-file {secret}");
+    let refused = at(&follow, "").stderr;
+    assert!(refused.contains("A cluster has its replicas"), "{refused}");
     drop(cluster);
     let mut next = Cluster::prepare(setup());
     for name in COUNTERS {
@@ -143,6 +146,31 @@ async fn a_cluster_with_keys_checks_voids_and_is_not_restored_open() {
         open.log().contains("a service with API keys"),
         "{}",
         open.log()
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_through_a_counter_is_not_restored_open() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let file = format!("--keys-file={}", path("keys"));
+    run(&["key", "add", &file, "admin", "--scope=admin"]);
+    let mut cluster = Cluster::prepare(Setup::new().counters(&["c1"]));
+    cluster.start_coordinator_through(&[0], &["c1"], &[&file]);
+    cluster.start_counters();
+    let url = format!("--url={}", cluster.counter("c1").process.url());
+    let secret = format!("--cluster-secret-file={}", cluster.secret());
+    let [backup, data] = ["backup", "data"].map(path);
+    run(&["backup", &url, &secret, "--to", &backup]);
+    run(&["restore", "--from", &backup, "--data-dir", &data]);
+    let mut serve = headcount();
+    let refused = process::run(
+        serve.args(["serve", "--listen=127.0.0.1:0", "--data-dir", &data]),
+        "",
+    );
+    assert!(
+        refused.stderr.contains("a service with API keys"),
+        "{refused:?}"
     );
 }
 

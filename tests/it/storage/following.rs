@@ -1,6 +1,6 @@
 //! `headcount backup --follow`, with real processes that are killed.
 //!
-//! Invariant: a restore has every post that the service's status called copied, and only whole ones.
+//! Invariant: a restore has every post that the status called copied, and only whole ones.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -22,7 +22,8 @@ use headcount_auth::{
 use headcount_rpc::messages::{BACKUP_PATH, BACKUP_PLAN_PATH, COUNTER_HEADER, LOSS_PATH};
 use headcount_telemetry as telemetry;
 
-/// The paths that only operators use. The others are for nodes.
+/// The paths that only operators use. The others are for nodes, and for a follower's rounds. A
+/// follower is audited when it connects, because it then asks for the plan.
 const OPERATORS_PATHS: [&str; 3] = [BACKUP_PATH, BACKUP_PLAN_PATH, LOSS_PATH];
 
 /// Allows requests that are signed with the cluster secret.

@@ -39,7 +39,7 @@
 //! | CRC-32 (IEEE) of all of the above | 4 |
 //!
 //! A follower names its indexes `BACKUP-NUMBER`. Each such file has its index twice, and counts as
-//! absent until its magic is written, which comes last. The index with the greatest number is the backup.
+//! absent until its magic is written, which comes last. The last index is the backup.
 //!
 //! A backup's [origin](crate::origin) names its service and partition, and says whether the service
 //! has API keys. It is the file `ORIGIN` of a backup directory, and the bytes before the stream in

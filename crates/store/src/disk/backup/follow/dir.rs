@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -25,6 +26,7 @@ use crate::fs::dir_lock::{LOCK, locked};
 use crate::fs::open_dir::OpenDir;
 use crate::fs::vfs::Files;
 use crate::origin::{self, OriginFile};
+use crate::state::checkpoint;
 
 /// The file that the one follower of a directory locks.
 pub(super) const FOLLOWER: &str = ".follower";
@@ -123,14 +125,19 @@ impl FollowedDir {
             latest: None,
             superseded: Superseded::default(),
         };
-        if let Some(newest) = dir.newest().cloned() {
+        if let Some((name, newest)) = dir.indexes.first().cloned() {
             newest.manifest.refuse_former(&*dir.files)?;
-            // A file that does not open is received again.
+            // A killed follower may not have synced this index, whose predecessors will be deleted.
+            dir.files.open_file(&name)?.sync()?;
+            dir.files.sync_names()?;
             for file in newest.files() {
-                let found = dir.open_received(&newest, file).ok();
-                dir.has.extend(found.map(|fingerprint| (file, fingerprint)));
+                match dir.open_received(&newest, file) {
+                    Ok(fingerprint) => drop(dir.has.insert(file, fingerprint)),
+                    Err(error) if is_lost(&error) => {}
+                    Err(error) => return Err(error.into()),
+                }
             }
-            dir.chain = chain_of(&dir.files, &newest);
+            dir.chain = chain_of(&dir.files, &newest)?;
         }
         Ok(dir)
     }
@@ -320,6 +327,9 @@ impl FollowedDir {
             return Ok(());
         };
         let files = &self.files;
+        if index.manifest.checkpoint != 0 {
+            checkpoint::read(&**files, index.manifest.checkpoint, index.manifest.commit)?;
+        }
         if let Some(before) = self.newest().filter(|_| !self.has_lineage()) {
             let [new, old] = [&index, before].map(|index| Backup { files, index });
             new.check_succeeds(old)?;
@@ -358,6 +368,7 @@ impl FollowedDir {
         let is_continued = |newest: &BackupIndex| {
             newest.generation() == Some(generation)
                 && self.chain.is_some_and(|chain| chain.continues(newest))
+                && newest.files().all(|file| self.has.contains_key(&file))
         };
         self.latest_with_journal().is_some() && self.newest().is_some_and(is_continued)
     }
@@ -399,18 +410,31 @@ impl FollowedDir {
     }
 }
 
+/// Whether a file must be received again, which overwrites it. Unlike a local disk, a network mount
+/// reports an I/O error for a file that is intact.
+pub(super) fn is_lost(error: &StoreError) -> bool {
+    match error {
+        StoreError::Io(error) => error.source.kind() == ErrorKind::NotFound,
+        _ => is_damage(error),
+    }
+}
+
 /// The copies that continue `index`, as far as their heads are intact.
-fn chain_of(files: &Arc<dyn Files>, index: &BackupIndex) -> Option<Chain> {
-    let journal = WithJournal::of(files, index)?;
-    let head = journal.last()?;
-    Some(Chain {
+fn chain_of(files: &Arc<dyn Files>, index: &BackupIndex) -> Result<Option<Chain>, StoreError> {
+    let Some((journal, following)) = WithJournal::of(files, index).zip(index.following) else {
+        return Ok(None);
+    };
+    if let Some(error) = journal.damage.as_ref().filter(|error| !is_lost(error)) {
+        return Err(error.clone());
+    }
+    Ok(journal.last().map(|head| Chain {
         first_segment: journal.segments().start,
         end: JournalEnd {
-            lineage: index.following?.lineage,
+            lineage: following.lineage,
             segment: journal.segments().end - 1,
             bytes: head.bytes,
             next_commit: head.next_commit,
         },
         as_of_ms: head.as_of_ms,
-    })
+    }))
 }

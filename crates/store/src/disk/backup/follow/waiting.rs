@@ -7,11 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::super::BackupError;
-use super::super::check::is_damage;
 use super::super::dir::{DAMAGED, intact_runs, mark_damaged};
-use super::super::index::BackupIndex;
+use super::super::index::{self, BackupIndex};
 use super::super::journal_copy::WithJournal;
-use super::dir::{FOLLOWER, FollowedDir, JOURNAL};
+use super::dir::{FOLLOWER, FollowedDir, JOURNAL, is_lost};
 use super::message::{Changes, Wanted};
 use crate::StoreError;
 use crate::fs::open_dir::{Access, OpenDir};
@@ -26,7 +25,7 @@ fn open(path: &Path) -> Result<Arc<dyn Files>, StoreError> {
 pub struct StoreHead(Changes);
 
 impl StoreHead {
-    /// A request for [`DiskReader::changes`](crate::disk::DiskReader::changes) that asks for no data.
+    /// A request for [`DiskReader::changes`](crate::disk::DiskReader::changes) without data.
     pub fn request() -> Vec<u8> {
         Wanted::default().encode()
     }
@@ -40,7 +39,7 @@ impl StoreHead {
         changes.ok_or(BackupError::Malformed("changes of another release"))
     }
 
-    /// Whether the backup in `path` has that commit.
+    /// Whether the backup in `path` has that commit, and no text that was purged before it.
     ///
     /// # Errors
     /// The backup is of another store, or can't be read.
@@ -52,8 +51,16 @@ impl StoreHead {
         index.check_same_store(&self.0.index, path)?;
         let lineage = |index: &BackupIndex| index.following.map(|it| it.lineage);
         let last = WithJournal::of(&files, &index).and_then(|journal| journal.last());
+        let mark = |index: &BackupIndex| index.following.map(|it| it.purge_mark);
         let has_commit = lineage(&index) == lineage(&self.0.index)
+            && mark(&index) == mark(&self.0.index)
             && last.is_some_and(|head| head.next_commit > self.0.last_commit);
+        for name in index::names_in(&*files)? {
+            let superseded = BackupIndex::read_named(&*files, &name).ok().flatten();
+            if superseded.is_some_and(|it| mark(&it) != mark(&index)) {
+                return Ok(false);
+            }
+        }
         Ok(has_commit || index.taken_at_ms > self.0.index.taken_at_ms)
     }
 }
@@ -78,13 +85,10 @@ impl FollowedDir {
         if let Some(journal) = WithJournal::of(&files, &index)
             && let Err(error) = journal.each_commit(|_| {})
         {
+            is_lost(&error).ok_or(error)?;
             mark_damaged(&*files, JOURNAL)?;
             let path = files.path(JOURNAL);
-            return Err(if is_damage(&error) {
-                BackupError::Decayed { path }
-            } else {
-                error.into()
-            });
+            return Err(BackupError::Decayed { path });
         }
         // The follower may replace a marked file at once, so the marks alone do not tell.
         let is_whole = intact_runs(&files, &index.manifest)?.len() == index.manifest.runs.len();

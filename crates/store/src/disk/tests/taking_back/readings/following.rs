@@ -45,7 +45,10 @@ impl Follower {
 
     /// Returns whether the backup is current afterwards.
     fn round(&mut self, store: &DiskStore) -> Result<bool, BackupError> {
-        let open = || FollowedDir::of_files(Arc::new(self.disk.of_new_process()));
+        let open = || {
+            self.disk = self.disk.of_new_process();
+            FollowedDir::of_files(Arc::new(self.disk.clone()))
+        };
         let mut dir = self.dir.take().map_or_else(open, Ok)?;
         self.now_ms += 1;
         let request = dir.request(FILE_BYTES)?;
@@ -67,7 +70,7 @@ impl Follower {
 
     /// Passes the restored store to `look`; `None` if there is no backup yet.
     fn restored<T>(&self, look: impl FnOnce(&DiskStore) -> T) -> Option<T> {
-        let chunks = match encode(&(Arc::new(self.disk.copy()) as _), None) {
+        let chunks = match encode(&(Arc::new(self.disk.copy().of_new_process()) as _), None) {
             Err(crate::StoreError::Foreign { .. }) => return None,
             chunks => chunks.expect("a backup"),
         };
