@@ -55,7 +55,8 @@ BROWSER='dashboard:: proxied_names::the_dashboard partitions::the_dashboard move
     status::the_status_names_the_counter_and_the_cause'
 MAIN_BROWSER='dashboard::people_see_and_count dashboard::people_sign_in dashboard::people_go_from_a_number
     dashboard::people_void_erase dashboard::only_pages dashboard::every_page_follows
-    dashboard::every_panel_link dashboard::outages::old_numbers'
+    dashboard::every_panel_link dashboard::outages::old_numbers dashboard::a_download_has
+    dashboard::a_link_keeps'
 
 # These compare the simulator's model of RabbitMQ with faulty brokers.
 MODEL='model::a_broker_with_a_fault model::a_queue_without_its_majority'

@@ -5,13 +5,15 @@ browser.py keys URL WRITE READ ADMIN    a service with keys; waits for a line be
 browser.py download URL FILE            a service with more than 10,000 tenants t-…, and its export
 browser.py cluster URL NAME             waits for a line before the counter NAME must be dead
 browser.py pictures URL DIR             headcount demo; writes the pictures of the docs
+browser.py addresses URL                an empty service without keys
 browser.py all-usage URL                an empty service without keys
 browser.py cluster-usage URL            an empty cluster without keys; asks for a stop and a start
+browser.py downloads URL                an empty service without keys
 browser.py hands URL                    an empty service without keys
 browser.py home URL ADMIN ONE TWO       an empty service; ONE is for the tenant a/b?c#d%, TWO also for other
 browser.py measures URL                 an empty service without keys
 browser.py meters URL                   an empty service without keys
-browser.py outage URL WRITE READ        an empty service; asks for a stop and a start
+browser.py outage URL WRITE READ        an empty service; asks twice for a stop and a start
 browser.py rankings URL                 an empty service without keys
 browser.py readings URL                 an empty service without keys
 browser.py retention URL ADMIN READ     an empty service; the key READ is only for the tenant acme
@@ -21,6 +23,7 @@ browser.py sub-path-docs URL            the same nginx
 browser.py taking-back URL              an empty service without keys
 browser.py usage URL                    an empty service without keys
 browser.py usage-keys URL WRITE READ    an empty service; the key READ is only for the tenant acme
+browser.py walks URL                    an empty service without keys
 """
 
 import json
@@ -29,7 +32,9 @@ import signal
 import sys
 import urllib.request
 
+from browser_addresses import run_addresses, run_walks
 from browser_all_usage import run_all_usage
+from browser_downloads import run_downloads
 from browser_flagged import run_flagged
 from browser_home import run_home
 from browser_measures import run_measures
@@ -349,7 +354,8 @@ with sync_playwright() as playwright:
                  "readings": run_readings, "retention": run_retention, "sub-paths": run_sub_paths,
                  "sub-path-docs": run_sub_path_docs, "home": run_home, "measures": run_measures,
                  "selection": run_selection, "hands": run_hands, "outage": run_outage,
-                 "cluster-usage": run_cluster_usage}
+                 "cluster-usage": run_cluster_usage, "addresses": run_addresses, "downloads": run_downloads,
+                 "walks": run_walks}
     scenarios[what](browser, *arguments)
     browser.close()
 print("ok")

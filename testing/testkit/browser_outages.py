@@ -76,6 +76,18 @@ def outlasts_a_proxy_without_a_route(page: Page) -> None:
     page.unroute(meters)
 
 
+def opens_a_tenant_during_an_outage(page: Page) -> None:
+    """The tenant's page needs modules that have not been loaded yet."""
+    print("stop", flush=True)
+    expect(page.locator("#connection")).to_have_text("No connection. Values are old.", timeout=PROMPT_MS)
+    page.get_by_role("link", name="acme").click()
+    expect(page.locator(".trouble")).to_contain_text("This page tries again.")
+    print("start", flush=True)
+    expect(page.locator(".lead")).to_contain_text("12 sum of tokens", timeout=PROMPT_MS)
+    page.go_back()
+    expect(amounts(page, "leaders")).to_have_text(["12"])
+
+
 def run_outage(browser: Browser, url: str, write: str, read: str) -> None:
     """`url` may have TLS and a path. The key `read` has no scope but read, so its page gets no events."""
     page = new_page(browser, [], ignore_https_errors=True, viewport={"width": 360, "height": 560})
@@ -94,6 +106,7 @@ def run_outage(browser: Browser, url: str, write: str, read: str) -> None:
         button(page, "Sign out").click()
         expect(page.get_by_text("You are still signed in")).to_be_in_viewport()
         check_accessible(page, "old numbers")
+    opens_a_tenant_during_an_outage(page)
     probes_without_the_key(page, url, read)
     outlasts_a_proxy_without_a_route(page)
     page.get_by_role("link", name="Tenants", exact=True).click()

@@ -40,7 +40,7 @@ def opens_on_the_total_and_the_top_tenants(page: Page, url: str) -> None:
     expect(page.locator(".legend li")).to_have_text(["large 1,500", "small 500"])
     expect(page.locator(".groups td.share")).to_have_text(["75.0%", "25.0%"])
     check_narrow_and_dark(page, "the top tenants")
-    assert len(saved(page, "Download live totals")) == 1 + 32
+    assert len({row[0] for row in saved(page, "Download live totals")[1:]}) == 32
     page.get_by_role("button", name="More tenants").click()
     expect(page.get_by_role("link", name="t11")).to_be_focused()
     expect(names.last).to_have_text("credit")

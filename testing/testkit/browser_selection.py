@@ -159,21 +159,21 @@ def a_filtered_file_names_its_filter(page: Page, url: str) -> None:
 
     visit(page, url, f"{DAYS}&meter=tokens&where=model:a")
     expect(page.locator(".total")).to_have_text("110")
-    end = "2025-05-03-where-model_a.csv"
+    end = "2025-05-03-to-2025-05-04-where-model_a.csv"
     rows = expect_marked("Download CSV", f"tokens-acme-{end}", "where", "model:a")
     assert [row[5] for row in rows] == ["10", "100"], rows
     assert saved(page, "Download readings")[0] == f"readings-tokens-acme-{end}"
     visit(page, url, f"{DAYS}&meter=tokens&by=user&where=model:a")
-    expect_marked("Download groups", f"tokens-acme-groups-{end}", "where", "model:a")
+    expect_marked("Download groups", f"tokens-acme-groups-by-user-{end}", "where", "model:a")
     visit(page, url, f"{DAYS}&meter=tokens&measure=distinct&of=model&where=model:a")
     expect_marked("Download values", f"model-tokens-acme-{end}", "where", "model:a")
     open_usage(page, url, f"{DAYS}&meter=tokens&by=model&prefix=ac")
-    end = "2025-05-03-prefix-ac.csv"
-    for label, kind in [("CSV", "bars"), ("groups", "groups"), ("tenants", "tenants")]:
+    end = "2025-05-03-to-2025-05-04-prefix-ac.csv"
+    for label, kind in [("CSV", "bars-by-model"), ("groups", "groups-by-model"), ("tenants", "tenants")]:
         expect_marked(f"Download {label}", f"tokens-{kind}-{end}", "prefix", "ac")
-    assert saved(page, "Download live totals")[0] == f"tokens-{end}"
+    assert saved(page, "Download live totals")[0] == f"tokens-by-model-{end}"
     page.goto(f"{url}/#/tenants?prefix=ac")
-    expect_marked("Download this page", "tenants-page-prefix-ac.csv", "prefix", "ac")
+    expect_marked("Download this page", "tenants-page-from-acme-prefix-ac.csv", "prefix", "ac")
 
 
 def months_are_those_of_the_calendar(page: Page, url: str) -> None:
@@ -214,7 +214,8 @@ def every_table_is_saved_as_it_is_shown(page: Page, url: str) -> None:
     tenants = [("globex", "75", "75.0"), ("acme", "30", "30.0"), (f"'{ODD}", "-5", "")]
     rows = [[name, *measured, *it, "0", "true"] for name, *it in tenants]
     expect_saved("Download tenants", f"tenant {columns}", rows)
-    assert [row[5] for row in saved(page, "Download live totals")[1][1:]] == ["-5", "30", "75"]
+    totals = [(row[0], row[3], row[6]) for row in saved(page, "Download live totals")[1][1:]]
+    assert totals == [(f"'{ODD}", f"'{ODD}", "-5"), ("acme", "a", "10"), ("acme", "b", "20"), ("globex", "b", "75")]
     visit(page, url, f"{DAYS}&meter=tokens&by=model")
     pick(page, "End")
     expect(amounts(page, "groups")).to_have_text(["100"])

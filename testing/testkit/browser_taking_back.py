@@ -32,7 +32,6 @@ def voids_only_what_it_finds(page: Page, url: str) -> None:
     values = [{"tokens": 900}, {"tokens": 1, "gpu": 2}, {"gpu": 3}]
     readings = [{"id": f"<i>r{number}", "tenant": TENANT, "values": each} for number, each in enumerate(values)]
     assert page.request.post(f"{url}/readings", data=readings).ok
-    submit(page, "Id to void", "<i>r0", "Nothing was voided: <i>r0 is a reading")
     submit(page, "Id to void", "x/l", "Nothing was voided: x/l is unknown")
     submit(page, "Id to void", "x/1", "x/1 was voided already.")
     submit(page, "Is an id counted?", "x/l", "x/l is not counted.")
@@ -41,6 +40,25 @@ def voids_only_what_it_finds(page: Page, url: str) -> None:
     assert page.request.post(f"{url}/readings", data=many).ok
     submit(page, "Type its name to confirm", "other", "Nothing was erased.")
     expect(page.get_by_text("It has 2 ids and at least 10,502 readings.")).to_be_visible()
+
+
+def voids_a_reading_and_asks_if_it_is_an_item_too(page: Page, url: str) -> None:
+    def choose(name: str, label: str, answer: str) -> None:
+        assert page.request.post(f"{url}/events", data={"id": name, "tenant": TENANT}).ok
+        submit(page, "Id to void", name, f"{name} is both an item and a reading. Choose which to void.")
+        page.once("dialog", lambda dialog: dialog.accept())
+        page.get_by_role("button", name=label).click()
+        expect(page.get_by_text(answer)).to_be_visible()
+
+    page.once("dialog", lambda dialog: dialog.accept())
+    submit(page, "Id to void", "<i>r0", "The reading <i>r0 is voided.")
+    submit(page, "Id to void", "<i>r0", "<i>r0 was voided already.")
+    choose("7", "Void the item", "The item 7 is voided. The reading still counts.")
+    choose("8", "Void the reading", "The reading 8 is voided. The item still counts.")
+    choose("9", "Void both", "The item 9 is voided. The reading 9 is voided.")
+    for name, as_item, as_reading in [("7", "voided", "counted"), ("8", "counted", "voided"), ("9", "voided", "voided")]:
+        submit(page, "Is an id counted?", name, f"As a reading, {name} is {as_reading}")
+        expect(page.get_by_text(f"As an item, {name} is {as_item}")).to_be_visible()
 
 
 def erases_and_reopens(page: Page, tenant: str = TENANT) -> None:
@@ -85,6 +103,7 @@ def run_taking_back(browser: Browser, url: str) -> None:
     page.get_by_text(UNFOLD).click()
     voids(page)
     voids_only_what_it_finds(page, url)
+    voids_a_reading_and_asks_if_it_is_an_item_too(page, url)
     check_accessible(page, "the forms that take back")
     assert page.evaluate("document.documentElement.scrollWidth") <= 360
     erases_and_reopens(page)

@@ -109,7 +109,7 @@ def resolves_ranges_in_the_zone(page: Page, url: str) -> None:
     ]:
         page.get_by_label("Range").select_option(label=name)
         expect(total(page)).to_contain_text(span)
-    assert "?range=last-month&tz=" in page.url, page.url
+    assert "?from=2025-10-01&to=2025-11-01&tz=" in page.url, page.url
     page.get_by_label("Step").select_option(label="Whole range")
     expect_counts(page, [3])
 

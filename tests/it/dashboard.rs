@@ -53,6 +53,24 @@ fn every_panel_link_and_download_obeys_the_address() {
 }
 
 #[test]
+fn a_link_keeps_its_look_up_its_page_and_its_month() {
+    let node = Node::start(&[]);
+    Browser::start("addresses", &[node.url()]).expect("ok");
+}
+
+#[test]
+fn every_view_is_reached_by_its_address_in_any_order() {
+    let node = Node::start(&[]);
+    Browser::start("walks", &[node.url()]).expect("ok");
+}
+
+#[test]
+fn a_download_has_every_row_and_a_search_finds_any_group() {
+    let node = Node::start(&[]);
+    Browser::start("downloads", &[node.url()]).expect("ok");
+}
+
+#[test]
 fn the_focus_stays_and_a_phone_shows_whole_amounts_and_invalid_days() {
     let node = Node::start(&[]);
     Browser::start("hands", &[node.url()]).expect("ok");

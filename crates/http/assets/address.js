@@ -4,7 +4,7 @@
 import { h, reveal, setText } from "./dom.js";
 import { HORIZON_MOVED } from "./horizon.js";
 import { pinMeasure } from "./measures.js";
-import { textOfAddress } from "./period.js";
+import { pinPeriod, textOfAddress } from "./period.js";
 import { refreshing } from "./refresh.js";
 
 /**
@@ -16,6 +16,9 @@ import { refreshing } from "./refresh.js";
  * @property {(address: URLSearchParams, signal: AbortSignal) => Promise<number | null>} load Shows the numbers, and
  *   returns the pause until the next read. It writes what it chose itself, such as a meter, into the address.
  */
+
+/** The parameters that outlast a new selection: the id that is looked up, and whether the groups are unfolded. */
+const KEPT = ["id", "groups"];
 
 /** @type {(tenant: string) => string} The address of a tenant's page, without a query. */
 export const pageOf = (tenant) => `#/tenants/${encodeURIComponent(tenant)}`;
@@ -41,11 +44,13 @@ export function addressed(address) {
     const { signal } = (running = new AbortController());
     addEventListener(HORIZON_MOVED, () => restart(false), { signal });
     refreshing(async () => {
-      const pause = await page.load(address, signal);
+      const pause = await page.load(address, signal).finally(() => {
+        if (signal.aborted) return;
+        settle();
+        setText(loading, "");
+        page.element.classList.remove("pending");
+      });
       if (signal.aborted) return null;
-      settle();
-      setText(loading, "");
-      page.element.classList.remove("pending");
       if (isAsked && page.problem.firstChild) reveal(page.problem);
       isAsked = false;
       return pause;
@@ -53,6 +58,7 @@ export function addressed(address) {
   };
   const begin = () => {
     [hash, written] = [location.hash, String(address)];
+    pinPeriod(address);
     pinMeasure(address);
     page.prepare(address);
     setText(loading, "Loading…");
@@ -69,11 +75,22 @@ export function addressed(address) {
     },
     /** @param {URLSearchParams} next Unlike a new hash, this keeps the page and the focus. */
     go(next) {
+      for (const [name, value] of address) if (KEPT.includes(name)) next.set(name, value);
       if (location.hash !== hrefOf(next)) history.pushState(null, "", hrefOf(next));
       address = next;
       begin();
+    },
+    /** @type {(name: string, value: string) => void} Records a choice that one panel shows without a new read of the page. */
+    note(name, value) {
+      if (running.signal.aborted || (address.get(name) ?? "") === value) return;
+      if (value) address.set(name, value);
+      else address.delete(name);
+      history.pushState(null, "", hrefOf(address));
+      [hash, written] = [location.hash, String(address)];
     },
     reload: () => running.signal.aborted || restart(false),
     close: () => running.abort(),
   };
 }
+
+/** @typedef {Pick<ReturnType<typeof addressed>, "current" | "note">} Place What a panel needs to keep its state in the address. */

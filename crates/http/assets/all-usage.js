@@ -4,19 +4,20 @@
 import { addressed } from "./address.js";
 import { bars } from "./bars.js";
 import { busiestMeter } from "./busiest.js";
-import { marked, tableButton } from "./csv.js";
 import { Failure, h, mayPass, refill, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
+import { groupRanking } from "./groups.js";
 import { expiredNotice, expiryRemark } from "./horizon.js";
 import { pinMeasure } from "./measures.js";
 import { keptNarrowing, narrower, narrowingOf, pickedAt, pickedSpan } from "./narrowing.js";
 import { howToSend, warning } from "./notices.js";
+import { loaded } from "./parts.js";
 import { addressOf, allTime, choiceOf, instantLabel, spanLabel, spanOf } from "./period.js";
-import { groupRanking, rankingFile, rankingTable } from "./ranking.js";
+import { rankingTable } from "./ranking.js";
 import { markOld, pauseAfter } from "./refresh.js";
 import { UNSTACKED, legendOf } from "./stacks.js";
 import { chartOf, headlineOf, tablesOf } from "./totals-view.js";
-import { findMeters, liveTotals, ranks, readTotals, routeOf } from "./totals.js";
+import { filterOf, findMeters, ranks, readTotals, routeOf } from "./totals.js";
 import { allUsageForm } from "./usage-form.js";
 
 /** @typedef {import("./totals.js").Selection} Selection */
@@ -25,7 +26,7 @@ import { allUsageForm } from "./usage-form.js";
 /** @typedef {{key: string | null, is_restricted: boolean}} Session */
 
 const PATH = "#/usage";
-/** The least pause between two reads while there is no tenant, in milliseconds. */
+/** The least pause between two reads while there is no usage, in milliseconds. */
 const WAITING_MS = 2000;
 
 /** @type {(address: URLSearchParams) => Selection} */
@@ -34,7 +35,8 @@ function selectionOf(address) {
   const choice = choiceOf(address);
   // Only the list by name has cursors.
   const order = choice.meter && (cursor || address.get("order") === "name") ? "name" : "";
-  return { ...choice, step: "", window: "", prefix, order, top, cursor, bar: narrowingOf(address).bar };
+  const { bar, where: [where = ""] } = narrowingOf(address);
+  return { ...choice, step: "", window: "", prefix, order, top, cursor, bar, where: choice.meter && where };
 }
 
 /** @type {(selection: Selection) => string} */
@@ -76,20 +78,20 @@ const warningOf = ({ whole, totals }) => warning(whole) ?? warning(totals);
 const orderLink = (selection) => h("a", { href: hrefOf({ ...selection, order: selection.order ? "" : "name", top: "", cursor: "" }) },
   selection.order ? "Rank by total" : "All tenants by name");
 
-/** @param {(selection: Selection) => void} apply */
-function tenantList(apply) {
-  /** @type {import("./ranking.js").Ranking | undefined} */
-  let drawn;
+/**
+ * @param {(selection: Selection) => void} apply
+ * @param {ReturnType<typeof download>} saving
+ */
+function tenantList(apply, saving) {
   const [title, order, table] = [h("h2"), h("span"), h("div")];
   const more = h("button", { class: "plain" }, "More tenants");
   const pages = h("nav", { class: "pages", "aria-label": "Pages of the list" });
-  const saving = tableButton("Download tenants", () => drawn && rankingFile(drawn, "tenants"));
-  const list = h("div", { class: "ranking leaders" }, h("div", { class: "row" }, title, order, saving), table, more);
+  const list = h("div", { class: "ranking leaders" }, h("div", { class: "row" }, title, order, saving.button), saving.status, table, more);
   /** @type {(tables: ReturnType<typeof tablesOf> | undefined, totals: Totals, selection: Selection) => void} */
   const show = (tables, { isWhole, next, nextTop }, selection) => {
     const [listed, wasExtended] = [table.querySelectorAll("tbody tr").length, document.activeElement === more];
-    drawn = tables?.ranking;
-    [list.hidden, more.hidden, saving.disabled] = [!drawn, !nextTop, false];
+    const drawn = tables?.ranking;
+    [list.hidden, more.hidden] = [!drawn, !nextTop];
     more.onclick = () => apply({ ...selection, top: String(nextTop) });
     setText(title, tables?.title ?? "");
     refill(order, selection.order || (selection.meter && !isWhole) ? orderLink(selection) : null);
@@ -99,57 +101,62 @@ function tenantList(apply) {
       selection.cursor ? h("a", { href: hrefOf({ ...selection, cursor: "" }) }, "First page") : null,
       next ? h("a", { href: hrefOf({ ...selection, cursor: next }) }, "Next page") : null);
   };
-  return { elements: [list, pages], show, expire: () => (saving.disabled = true) };
+  return { elements: [list, pages], show };
 }
 
 /**
  * @param {Session} session
+ * @param {import("./address.js").Place} place
  * @param {(change: Partial<Selection>) => void} apply
  */
-function results(session, apply) {
-  /** @type {Answer & {file?: import("./csv.js").Table} | undefined} */
+function results(session, place, apply) {
+  /** @type {Answer | undefined} */
   let shown;
-  const saving = download("Download live totals", () => {
-    if (!shown) throw new Failure(null, "The period is not known yet");
-    return liveTotals(shown.selection, spanOf(shown.totals.buckets));
-  });
-  const savingBars = tableButton("Download CSV", () => shown?.file && marked(shown.file, shown.selection));
-  const [chart, legend, groups, tenants] = [bars(), h("div"), groupRanking("h2"), tenantList(apply)];
-  const picking = narrower(chart, [], ({ bar }) => apply({ bar }));
+  /** @type {(file: keyof typeof import("./totals-files.js")) => import("./groups.js").Grouping["listing"]} */
+  const listingOf = (file) => async (job) => {
+    const answer = shown;
+    if (!answer) throw new Failure(null, "The period is not known yet");
+    return (await loaded(import("./totals-files.js")))[file](answer, job);
+  };
+  const savingTotals = download("Download live totals", listingOf("liveTotals"));
+  const savingBars = download("Download CSV", listingOf("bars"));
+  const savingTenants = download("Download tenants", listingOf("tenants"));
+  const savings = [savingTotals, savingBars, savingTenants];
+  savingTotals.button.className = "";
+  const [chart, legend, tenants] = [bars(), h("div"), tenantList(apply, savingTenants)];
+  const picking = narrower(chart, [], ({ bar, where: [where = ""] }) => apply({ bar, where }));
+  const groups = groupRanking("h2", place, (where) => picking.apply({ where }));
   const [headline, compared] = [h("p", { role: "status" }), h("p", { class: "quiet" })];
-  const head = h("div", { class: "row" }, compared, savingBars, saving.button);
-  const summary = h("div", { class: "box summary" }, headline, head, saving.status, legend, chart.element, picking.element);
+  const head = h("div", { class: "row" }, compared, savingBars.button, savingTotals.button);
+  const summary = h("div", { class: "box summary" }, headline, head, savingBars.status, savingTotals.status, legend, chart.element, picking.element);
   const empty = h("div", { class: "box", role: "status" });
   const element = h("div", { class: "results", hidden: true }, summary, empty, groups.element, tenants.elements);
-  /** @type {(answer: Answer, expiry: HTMLElement[]) => void} */
-  const show = (answer, expiry) => {
+  /** @type {(answer: Answer, notes: {expiry: HTMLElement[], counts: HTMLElement[]}) => void} `counts` replace the period's zeros. */
+  const show = (answer, { expiry, counts }) => {
     const { whole, totals, selection } = answer;
-    const choice = { ...selection, prefix: "", order: "", top: "", cursor: "", bar: "" };
-    const drawn = chartOf(whole, choice);
-    const tables = totals.rows.length ? tablesOf(totals, choice, selection, drawn) : undefined;
-    shown = { ...answer, file: drawn?.file };
-    element.hidden = saving.button.disabled = savingBars.disabled = false;
+    const drawn = chartOf(whole, selection);
+    const tables = totals.rows.length && !counts.length ? tablesOf(totals, selection, drawn) : undefined;
+    shown = answer;
+    element.hidden = false;
+    for (const { button } of savings) button.disabled = false;
     markOld(element, false);
     summary.hidden = !tables;
-    if (tables) refill(headline, headlineOf(totals, choice));
-    const remark = choice.measure === "distinct" ? ` A total counts ${choice.of ? "a value" : "an id"} once, so it is not the sum of the bars.` : "";
-    setText(compared, comparison(totals, choice.tz) + remark + (drawn?.isUnstacked ? ` ${UNSTACKED}` : ""));
+    refill(headline, tables ? headlineOf(totals, selection) : null);
+    const remark = selection.measure === "distinct" ? ` A total counts ${selection.of ? "a value" : "an id"} once, so it is not the sum of the bars.` : "";
+    setText(compared, comparison(totals, selection.tz) + remark + (drawn?.isUnstacked ? ` ${UNSTACKED}` : ""));
     refill(legend, legendOf(drawn?.ofGroups ?? [], () => null, pickedAt(whole.buckets, selection.bar)));
-    chart.element.hidden = savingBars.hidden = !drawn;
+    chart.element.hidden = savingBars.button.hidden = !drawn;
     if (drawn) chart.set(whole.buckets, whole.step, drawn.content);
-    picking.show(whole.buckets, { bar: selection.bar, where: [] });
-    groups.show(tables?.grouping);
+    picking.show(whole.buckets, { bar: selection.bar, where: filterOf(selection).where });
+    groups.show(tables && { ...tables.grouping, listing: listingOf("groups") });
     tenants.show(tables, totals, selection);
-    refill(empty, expiry, whyEmpty(whole, selection, session));
+    refill(empty, counts.length ? counts : [expiry, whyEmpty(whole, selection, session)]);
     empty.hidden = !empty.firstChild;
   };
   /** The last answer stays in view, so that the page does not jump, but is no longer offered for download. */
   const expire = () => {
     shown = undefined;
-    saving.cancel();
-    saving.button.disabled = savingBars.disabled = true;
-    groups.expire();
-    tenants.expire();
+    for (const part of [...savings, groups]) part.expire();
   };
   /** @type {(failure: Failure, selection: Selection) => (HTMLElement | null)[]} */
   const fail = (failure, selection) => {
@@ -159,7 +166,7 @@ function results(session, apply) {
     if (failure.expiredBefore) return [expiredNotice(failure.expiredBefore, selection.tz, (kept) => hrefOf({ ...selection, ...kept }))];
     return [trouble(shown ? `${failure.message}. The numbers below are old.` : failure.message, failure.detail), shown ? warningOf(shown) : null];
   };
-  return { element, show, expire, fail, close: () => [saving.cancel(), chart.close()] };
+  return { element, show, expire, fail, close: () => [expire(), chart.close()] };
 }
 
 /**
@@ -211,11 +218,13 @@ export function allUsage(first, session) {
     try {
       const whole = await readAddress(address, form, signal);
       const answer = await readPicked(whole, selectionOf(address), signal);
-      const { meter, tz } = answer.selection;
+      const { meter, tz, prefix } = answer.selection;
       const hasOnlyZeros = !meter && whole.rows.length > 0 && isIdle(whole);
-      view.show(answer, hasOnlyZeros ? await expiryRemark(tz, signal) : []);
+      const isFirstPage = !["range", "from", "measure"].some((name) => address.has(name));
+      const counts = hasOnlyZeros && isFirstPage ? await (await loaded(import("./untimed.js"))).allTimeCounts(prefix, signal) : [];
+      view.show(answer, { counts, expiry: hasOnlyZeros ? await expiryRemark(tz, signal) : [] });
       refill(problem, warningOf(answer), ungrouped(answer.totals.grand?.failure));
-      return whole.rows.length || meter ? pauseAfter(began) : pauseAfter(began, WAITING_MS);
+      return (whole.rows.length && !counts.length) || meter ? pauseAfter(began) : pauseAfter(began, WAITING_MS);
     } catch (error) {
       if (signal.aborted) return null;
       if (!(error instanceof Failure)) throw error;
@@ -226,8 +235,11 @@ export function allUsage(first, session) {
     }
   };
   const go = (/** @type {Selection} */ selection) => place.go(new URLSearchParams(addressOf(selection)));
-  const form = allUsageForm((chosen) => go({ ...chosen, bar: keptNarrowing(place.current(), chosen).bar }));
-  const view = results(session, (change) => go({ ...selectionOf(place.current()), ...change }));
+  const form = allUsageForm((chosen) => {
+    const { bar, where: [where = ""] } = keptNarrowing(place.current(), chosen);
+    go({ ...chosen, bar, where });
+  });
+  const view = results(session, place, (change) => go({ ...selectionOf(place.current()), ...change }));
   const element = h("div", { class: "usage all" }, h("div", { class: "row" }, h("h1", {}, "Usage"), place.loading), form.element, problem, view.element);
   place.open({ path: PATH, element, problem, load, prepare: (address) => [view.expire(), form.set(selectionOf(address))] });
   return { element, close: () => [place.close(), view.close()] };

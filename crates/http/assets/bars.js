@@ -75,6 +75,8 @@ export function bars() {
       cells.map((cell, column) => h("td", { class: "number", "data-padding": paddings[column](cell) }, cell)))));
   };
   const choose = (/** @type {number} */ index) => {
+    // A page without a chart still has a picked bar.
+    if (buckets.length === 0) return HINT;
     chosen = Math.max(0, Math.min(index, buckets.length - 1));
     plot.ariaValueNow = String(chosen + 1);
     plot.ariaValueText = `${labelOf(buckets[chosen])} · ${content.text(chosen)}`;

@@ -1,9 +1,9 @@
 // A tenant's cohorts as a heat map: a table of how many of each bucket's new ids came back.
 // Invariant: colour only repeats the numbers, and a bucket that is not complete is marked.
 
-import { csvField, filePart, saveCsv } from "./csv.js";
+import { csvField, fileName, saveCsv } from "./csv.js";
 import { count, figure, h } from "./dom.js";
-import { UNITS, periodLabel, shifted, spanLabel } from "./period.js";
+import { UNITS, periodLabel, shifted, spanLabel, spanOf } from "./period.js";
 
 /** @typedef {import("./period.js").Span & {active: number[]}} Cohort */
 /** @typedef {import("./notices.js").Exactness & {tenant: string, tz: string, cohorts: Cohort[]}} Answer */
@@ -55,7 +55,7 @@ function heatMap(cohorts, step) {
 function download({ tenant, cohorts, exact }) {
   const rows = cohorts.flatMap(({ from, to, active }) =>
     active.map((ids, later) => `${csvField(tenant)},${from},${to},${active[0]},${later},${ids},${exact}\n`));
-  saveCsv(["tenant,from,to,size,later,active,exact\n", ...rows], `cohorts-${filePart(tenant)}-${cohorts[0].from.slice(0, 10)}.csv`);
+  saveCsv(["tenant,from,to,size,later,active,exact\n", ...rows], fileName(["cohorts", tenant], spanOf(cohorts)));
 }
 
 /**

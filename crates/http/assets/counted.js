@@ -2,9 +2,10 @@
 // Invariant: all pages together have one entry for each counted value. Readings without the dimension have none.
 
 import { pageOf } from "./address.js";
-import { csvField, filePart, marksOf } from "./csv.js";
+import { csvField, fileName, marksOf } from "./csv.js";
 import { amount } from "./decimal.js";
 import { h, name, read } from "./dom.js";
+import { pagesOf } from "./download.js";
 import { preferredMeasure } from "./measures.js";
 
 /** @typedef {import("./entries.js").Selection & {of: string, tz: string, linkedFrom: string}} Selection */
@@ -56,19 +57,17 @@ export const COUNTED = {
     if (items.length) return { ...answer, rows: h("ul", { class: "counted" }, items), remark: "" };
     return { ...answer, rows: null, remark: `No values were found${cursor || answer.next_cursor ? " on this page" : ""}.` };
   },
-  listingOf(selection) {
-    const { tenant, meter, of, from, to } = selection;
-    const [query, marks] = [queryOf(selection), marksOf(selection)];
+  listingOf(selection, job) {
+    const { tenant, meter, of, from, to, where } = selection;
+    const marks = marksOf(selection);
+    const list = { route: ROUTE, query: queryOf(selection), limits: DOWNLOAD_LIMITS };
+    const row = (/** @type {Entry} */ { value, readings }) =>
+      [...[tenant, meter, of, value].map(csvField), from, to, readings, ...marks.cells.map(csvField)].join();
     return {
-      route: ROUTE,
-      query,
-      unit: "value",
-      entriesOf: (/** @type {Answer} */ answer) => entriesOf(answer, of),
-      limits: DOWNLOAD_LIMITS,
+      name: fileName([of, meter, tenant], { from, to, where }),
       head: ["tenant,meter,of,value,from,to,readings", ...marks.head].join(),
-      row: (/** @type {Entry} */ { value, readings }) => [...[tenant, meter, of, value].map(csvField), from, to, readings, ...marks.cells.map(csvField)].join(),
-      name: `${[of, meter, tenant].map(filePart).join("-")}-${from.slice(0, 10)}${marks.suffix}.csv`,
-      command: "headcount usage --meter --by",
+      lines: pagesOf(list, job, (/** @type {Answer} */ answer) => entriesOf(answer, of).map(row)),
+      unit: "value",
     };
   },
 };

@@ -1,6 +1,7 @@
 // Downloads for spreadsheets.
 
 import { h } from "./dom.js";
+import { addDays } from "./period.js";
 
 /** How long the browser has to begin saving a file, in milliseconds. */
 const SAVE_MS = 60_000;
@@ -17,7 +18,7 @@ export function csvField(text) {
 }
 
 /** @type {(text: string) => string} A name as a part of a file's name. */
-export const filePart = (text) => text.replace(/[^\w-]+/g, "_").slice(0, 64);
+const filePart = (text) => text.replace(/[^\w-]+/g, "_").slice(0, 64);
 
 /** @type {(by: string[], others: string[]) => string[]} As in `headcount usage`. No dimension has a colon, so no two columns have one name. */
 export const dimensionColumns = (by, others) => by.map((name) => (others.includes(name) ? `dimension:${name}` : name));
@@ -36,7 +37,7 @@ export function saveCsv(parts, name) {
 
 /**
  * @typedef {object} Table
- * @property {string} name Of the file, without its extension.
+ * @property {string} name Of the file.
  * @property {string[]} head
  * @property {string[]} numeric The columns of amounts. An amount is a number even with its minus, so it gets no mark.
  * @property {(string | number | boolean | null | undefined)[][]} rows
@@ -44,27 +45,52 @@ export function saveCsv(parts, name) {
 
 /** @typedef {{where?: string[], prefix?: string}} Filter */
 
-/** @param {Filter} filter The last columns and the end of the name that tell a filtered file from the whole usage. */
+/** @param {Filter} filter The last columns, which tell a filtered file from the whole usage. */
 export function marksOf({ where = [], prefix = "" }) {
   const given = Object.entries({ where: where.join("&"), prefix }).filter(([, text]) => text);
-  return { head: given.map(([key]) => key), cells: given.map(([, text]) => text), suffix: given.map((it) => `-${filePart(it.join("-"))}`).join("") };
+  return { head: given.map(([key]) => key), cells: given.map(([, text]) => text) };
+}
+
+/** @param {import("./period.js").Span} span Whole days are named up to the last one, as on the page. */
+function periodPart({ from, to }) {
+  const isMidnight = (/** @type {string} */ time) => /T00:00:00[Z+-]/.test(time);
+  const stamp = (/** @type {string} */ time) => time.slice(0, isMidnight(time) ? 10 : 16).replace(":", "");
+  const last = isMidnight(to) ? addDays(to.slice(0, 10), -1) : stamp(to);
+  const isRunning = Date.now() < Date.parse(to);
+  return `${last === stamp(from) ? "" : `${stamp(from)}-to-`}${last}${isRunning ? "-so-far" : ""}`;
+}
+
+/**
+ * A name that says what a file has, such as tokens-acme-max-by-model-2025-05-01-to-2025-05-31-where-user_ann.csv.
+ * @param {string[]} subjects
+ * @param {Filter & Partial<import("./period.js").Span> & {measure?: string, of?: string, window?: number, by?: string[]}} selection
+ */
+export function fileName(subjects, { measure, of, window, by = [], from, to, where = [], prefix }) {
+  const named = (/** @type {string} */ key, /** @type {unknown} */ value) => (value ? `${key}-${value}` : "");
+  const measured = [measure === "sum" ? "" : measure, of, named("window", window), named("by", by.join())];
+  const parts = [...subjects, ...measured, from && to && periodPart({ from, to }), named("where", where.join()), named("prefix", prefix)];
+  return `${parts.flatMap((part) => (part ? [filePart(part)] : [])).join("-")}.csv`;
 }
 
 /** @type {(table: Table, filter: Filter) => Table} */
-export function marked({ name, head, numeric, rows }, filter) {
+export function marked({ head, rows, ...table }, filter) {
   const marks = marksOf(filter);
-  return { name: name + marks.suffix, head: [...head, ...marks.head], numeric, rows: rows.map((row) => [...row, ...marks.cells]) };
+  return { ...table, head: [...head, ...marks.head], rows: rows.map((row) => [...row, ...marks.cells]) };
 }
 
-/** @type {(label: string, tableOf: () => Table | undefined) => HTMLButtonElement} A button that saves a table as it is shown. */
-export const tableButton = (label, tableOf) => h("button", {
-  type: "button",
-  class: "plain",
-  onclick() {
-    const table = tableOf();
-    if (!table) return;
-    const { name, head, numeric, rows } = table;
-    const lines = rows.map((row) => row.map((cell, at) => (numeric.includes(head[at]) ? cell : csvField(String(cell ?? "")))));
-    saveCsv([head.map(csvField), ...lines].map((cells) => `${cells.join()}\n`), `${name}.csv`);
-  },
-}, label);
+/** @type {(table: Table) => string[]} The header, and then each row. */
+export function csvLines({ head, numeric, rows }) {
+  const amounts = new Set(numeric);
+  const cells = rows.map((row) => row.map((cell, at) => (amounts.has(head[at]) ? cell : csvField(String(cell ?? "")))));
+  return [head.map(csvField), ...cells].map((row) => row.join());
+}
+
+/** @type {(label: string, action: () => void) => HTMLButtonElement} A button for which a double click is one click. */
+export const saveButton = (label, action) =>
+  h("button", { type: "button", class: "plain", onclick: (/** @type {MouseEvent} */ { detail }) => detail > 1 || action() }, label);
+
+/** @type {(label: string, tableOf: () => Table) => HTMLButtonElement} A button that saves a table as it is shown. */
+export const tableButton = (label, tableOf) => saveButton(label, () => {
+  const table = tableOf();
+  saveCsv(csvLines(table).map((line) => `${line}\n`), table.name);
+});

@@ -26,6 +26,10 @@ export function textOf(units) {
   return `${units < 0n ? "-" : ""}${digits.slice(0, -DECIMALS)}${fraction && `.${fraction}`}`;
 }
 
+/** @type {(amounts: (string | null)[]) => string | null} Unknown if a part is. */
+export const sumOf = (amounts) =>
+  (amounts.includes(null) ? null : textOf(amounts.reduce((sum, it) => sum + unitsOf(it ?? "0"), 0n)));
+
 /** @type {(text: string | null) => string} An amount for people: every digit, with commas between thousands. */
 export const amount = (text) => text?.replace(/\d+/, (whole) => whole.replace(/\B(?=(\d{3})+$)/g, ",")) ?? "–";
 

@@ -1,25 +1,27 @@
 // Saves all pages of a list as one CSV file, with progress and a way to cancel.
-// Invariant: a file is complete and exact, or is not saved: it could not carry a warning.
+// Invariant: a file from several requests is complete and exact, or is not saved: it could not carry a warning.
 
-import { saveCsv } from "./csv.js";
+import { csvLines, saveButton, saveCsv } from "./csv.js";
 import { Failure, count, h, mayPass, read, refill, reveal, setText, trouble } from "./dom.js";
 import { announceExpiry } from "./horizon.js";
 
-/** @typedef {{tenants?: unknown[], readings?: unknown[], exact: boolean, next_cursor?: string}} Page */
+/** @typedef {{readings?: unknown[], exact: boolean, next_cursor?: string}} Page */
 /**
- * @typedef {object} Listing
+ * @typedef {object} Paged A list of the service.
  * @property {string} route
  * @property {URLSearchParams} query Without `limit` and `cursor`.
- * @property {"tenant" | "reading" | "value" | "group"} [unit] What is listed, by default tenants.
- * @property {(page: never) => unknown[]} [entriesOf]
+ * @property {number[]} [limits] The entries of a request, the most first. After a failure, the next is tried. A total has none.
  * @property {(json: string) => unknown} [parse]
- * @property {number[]} limits The entries of a request, the most first. After a failure, the next is tried.
- * @property {string} head
- * @property {(entry: never) => string} row
+ */
+/**
+ * @typedef {object} Listing
  * @property {string} name Of the file.
- * @property {string} command What saves a list that is too large.
+ * @property {string} head
+ * @property {AsyncIterable<string[]> | string[][]} lines The text of each entry, a page at a time.
+ * @property {string} unit What an entry is, such as "tenant".
  * @property {string} [remark] What to know about the saved file.
  */
+/** @typedef {{signal: AbortSignal, progress: (unit: string, listed: number) => void}} Job */
 
 /** The largest file, in bytes: the browser holds all of it. */
 const FILE_BYTES_MAX = 256 * 2 ** 20;
@@ -29,15 +31,26 @@ const RETRY_MS = 1000;
 /** After this many pages without a failure, larger ones are tried again. */
 const RECOVERY_PAGES = 20;
 
-/** @type {(listing: Listing, signal: AbortSignal) => AsyncGenerator<Page>} */
-async function* pagesOf({ route, query: first, limits, parse }, signal) {
+export const tooLarge = () =>
+  new Failure(null, "The list is too large for a browser", "Use headcount usage, readings or export, with --format csv.");
+
+/**
+ * What `take` makes of each page.
+ * @template {Page} Answer
+ * @template Taken
+ * @param {Paged} list
+ * @param {Job} job
+ * @param {(page: Answer) => Taken} take
+ */
+export async function* pagesOf({ route, query: first, limits = [], parse }, { signal }, take) {
   const query = new URLSearchParams(first);
   for (let [level, failed, passed] = [0, 0, 0]; ;) {
-    query.set("limit", String(limits[level]));
+    if (limits.length) query.set("limit", String(limits[level]));
     try {
-      /** @type {Page} */
+      /** @type {Answer} */
       const page = await read(`${route}?${query}`, signal, parse);
-      yield page;
+      if (!page.exact) throw new Failure(null, `The ${page.readings ? "readings" : "counts"} are not exact`, "See the overview, then try again.");
+      yield take(page);
       if (!page.next_cursor) return;
       query.set("cursor", page.next_cursor);
       failed = 0;
@@ -53,29 +66,32 @@ async function* pagesOf({ route, query: first, limits, parse }, signal) {
   }
 }
 
-/** @type {(listing: Listing, signal: AbortSignal, progress: (listed: number) => void) => Promise<number>} */
-async function save(listing, signal, progress) {
-  const parts = [new Blob([`${listing.head}\n`])];
+/** @type {(table: import("./csv.js").Table, unit: string) => Listing} */
+export function tableListing(table, unit) {
+  const [head, ...rows] = csvLines(table);
+  return { name: table.name, head, lines: [rows], unit };
+}
+
+/** @type {(listing: Listing, job: Job) => Promise<number>} */
+async function save({ name, head, lines, unit }, { signal, progress }) {
+  const parts = [new Blob([`${head}\n`])];
   let [listed, size] = [0, 0];
-  progress(listed);
-  for await (const page of pagesOf(listing, signal)) {
-    const { tenants, readings, exact } = page;
-    const entries = listing.entriesOf?.(/** @type {never} */ (page)) ?? tenants ?? readings ?? [];
-    if (!exact) throw new Failure(null, `The ${readings ? "readings" : "counts"} are not exact`, "See the overview, then try again.");
-    const part = new Blob([entries.map((entry) => `${listing.row(/** @type {never} */ (entry))}\n`).join("")]);
+  for await (const page of lines) {
+    const part = new Blob([page.map((line) => `${line}\n`).join("")]);
     parts.push(part);
-    [listed, size] = [listed + entries.length, size + part.size];
-    if (size > FILE_BYTES_MAX) throw new Failure(null, "The list is too large for a browser", `Use ${listing.command}.`);
-    progress(listed);
+    [listed, size] = [listed + page.length, size + part.size];
+    if (size > FILE_BYTES_MAX) throw tooLarge();
+    progress(unit, listed);
   }
-  saveCsv(parts, listing.name);
+  signal.throwIfAborted();
+  saveCsv(parts, name);
   return listed;
 }
 
 /**
  * A button that downloads a list or cancels that, and what it has to say.
  * @param {string} label
- * @param {() => Listing} listingOf
+ * @param {(job: Job) => Listing | Promise<Listing>} listingOf
  */
 export function download(label, listingOf) {
   const status = h("div", { role: "status" });
@@ -95,12 +111,14 @@ export function download(label, listingOf) {
   const start = async () => {
     running = new AbortController();
     const { signal } = running;
+    /** @type {Job} */
+    const job = { signal, progress: (unit, listed) => signal.aborted || say(`${unit === "reading" ? "Listing" : "Reading"} ${unit}s: ${count(listed)}`) };
     setText(button, "Cancel download");
+    say("Reading…");
     try {
-      const listing = listingOf();
-      const { unit = "tenant" } = listing;
-      const listed = await save(listing, signal, (listed) => say(`${unit === "tenant" ? "Reading tenants" : `Listing ${unit}s`}: ${count(listed)}`));
-      say(`Downloaded ${count(listed)} ${unit}${listed === 1 ? "" : "s"}.${listing.remark ? ` ${listing.remark}` : ""}`);
+      const listing = await listingOf(job);
+      const listed = await save(listing, job);
+      say(`Downloaded ${count(listed)} ${listing.unit}${listed === 1 ? "" : "s"}.${listing.remark ? ` ${listing.remark}` : ""}`);
     } catch (error) {
       if (signal.aborted) return;
       const failure = error instanceof Failure ? error : new Failure(null, String(error));
@@ -111,6 +129,11 @@ export function download(label, listingOf) {
     }
     stop();
   };
-  const button = h("button", { type: "button", onclick: () => (running ? cancel() : start()) }, label);
-  return { button, status, cancel, relabel: (/** @type {string} */ next) => setText(button, (label = next)) };
+  const button = saveButton(label, () => (running ? cancel() : start()));
+  /** The page is about to show another selection. */
+  const expire = () => {
+    cancel();
+    button.disabled = true;
+  };
+  return { button, status, cancel, expire, relabel: (/** @type {string} */ next) => setText(button, (label = next)) };
 }

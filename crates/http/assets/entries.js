@@ -1,9 +1,10 @@
 // A tenant's list of readings: reads a page of it, and says how to save all pages.
 // Invariant: values and revisions keep every digit, and only the lack of a cursor ends a list.
 
-import { csvField, filePart, marksOf } from "./csv.js";
+import { csvField, fileName } from "./csv.js";
 import { parseExactly } from "./decimal.js";
 import { read } from "./dom.js";
+import { pagesOf } from "./download.js";
 
 /**
  * @typedef {{id: string | null, time: string, revision: string, values: Record<string, string>,
@@ -57,11 +58,12 @@ export const dimensionsOf = ({ dimensions }) => Object.entries(dimensions).sort(
 /**
  * All pages, with the columns of `headcount readings --format csv`.
  * @param {Selection} selection
+ * @param {import("./download.js").Job} job
  * @returns {import("./download.js").Listing}
  */
-export function listingOf(selection) {
-  const { tenant, meter, from } = selection;
-  const query = queryOf(selection);
+export function listingOf(selection, job) {
+  const { tenant, meter, from, to, where } = selection;
+  const list = { route: ROUTE, query: queryOf(selection), limits: DOWNLOAD_LIMITS, parse: parseExactly };
   const row = (/** @type {Entry} */ entry) => {
     const { id, time, revision, values } = entry;
     const dimensions = dimensionsOf(entry).map((pair) => pair.map((it) => JSON.stringify(it)).join(":"));
@@ -69,14 +71,9 @@ export function listingOf(selection) {
     return [csvField(tenant), csvField(id ?? ""), time, revision, csvField(meter), values[meter], csvField(`{${dimensions}}`)].join();
   };
   return {
-    route: ROUTE,
-    query,
-    unit: "reading",
-    parse: parseExactly,
-    limits: DOWNLOAD_LIMITS,
+    name: fileName(["readings", meter, tenant], { from, to, where }),
     head: "tenant,id,time,revision,meter,value,dimensions",
-    row,
-    name: `readings-${filePart(meter)}-${filePart(tenant)}-${from.slice(0, 10)}${marksOf(selection).suffix}.csv`,
-    command: "headcount readings --format csv",
+    lines: pagesOf(list, job, (/** @type {Page} */ page) => page.readings.map(row)),
+    unit: "reading",
   };
 }

@@ -5,6 +5,7 @@ import { allUsage } from "./all-usage.js";
 import { Failure, h, may, refill, request, reveal, setText, trouble, urlOf } from "./dom.js";
 import { overview, withProblems } from "./overview.js";
 import { counters } from "./counters.js";
+import { loaded } from "./parts.js";
 import { AGE_CHANGED, catchUp, hasBroken, isLate, markOld, repeat } from "./refresh.js";
 import { tenant, tenants } from "./tenants.js";
 
@@ -90,7 +91,7 @@ function show({ focus }) {
     const { flagged } = await request("flagged").catch(() => null) ?? {};
     const box = element.querySelector(".flagged");
     if (box) markOld(box, !flagged);
-    if (flagged?.length) list ??= await import("./flagged.js");
+    if (flagged?.length) list ??= await loaded(import("./flagged.js"));
     if (flagged) list?.show(element, flagged);
   }, 5000);
   view.close = () => [end(), close?.()];

@@ -1,14 +1,17 @@
 // A tenant's meter by period: reads it with its greatest groups, and says what the page shows and saves of it.
 // Invariant: names and dimensions stay text, amounts keep every digit, and a file has all groups.
 
-import { csvField, dimensionColumns, filePart, marksOf, saveCsv } from "./csv.js";
+import { csvField, dimensionColumns, fileName, marksOf, saveCsv } from "./csv.js";
 import { amount } from "./decimal.js";
 import { figure, h } from "./dom.js";
+import { pagesOf } from "./download.js";
+import { GROUPS_MAX } from "./groups.js";
 import { unexpired, withSince } from "./horizon.js";
 import { measurePhrase } from "./measures.js";
 import { groupSuffix, pickedAt, pickedSpan } from "./narrowing.js";
 import { addressOf, allTime, instantLabel, periodLabel, spanOf, withinSpan } from "./period.js";
-import { GROUPS_MAX } from "./ranking.js";
+import { collect, rankingListing } from "./ranking-file.js";
+import { ranked } from "./ranking.js";
 import { UNSTACKED, addsUp, amountsOf, contentOf, groupsOf, legendOf, seriesOf } from "./stacks.js";
 
 export { readings } from "./readings.js";
@@ -19,6 +22,7 @@ export { readings } from "./readings.js";
  *   & {tenant: string, meter: string, measure: string, of?: string, tz: string, next_cursor?: string}} Answer
  */
 /** @typedef {(query: URLSearchParams) => Promise<Answer>} Ask */
+/** @typedef {import("./download.js").Job} Job */
 
 /** The most buckets of groups that the service ranks. */
 const BUCKETS_MAX = 100_000;
@@ -62,7 +66,7 @@ function fileOf(answer, by, where) {
     // An amount is a number even with its minus, so it gets no mark.
     return buckets.map(({ from, to }, at) => `${labels},${from},${to},${values[at] ?? ""},${exact}${last}`).join("\n");
   };
-  return { head: head.join(), row, name: `${[meter, tenant].map(filePart).join("-")}-${buckets[0].from.slice(0, 10)}${marks.suffix}.csv` };
+  return { head: head.join(), row, name: fileName([meter, tenant], { measure, of, by, where, ...spanOf(buckets) }) };
 }
 
 /** @type {(answer: Answer, by: string[], where: string[]) => void} Saves an answer that has all groups. */
@@ -72,17 +76,23 @@ function save(answer, by, where) {
   saveCsv([head, ...groups.map(row)].map((line) => `${line}\n`), name);
 }
 
-/** @type {(answer: Answer, by: string[], where: string[], query: URLSearchParams) => import("./download.js").Listing} All groups of a ranked answer. */
-const listingOf = (answer, by, where, query) => ({
+/** @type {(tenant: string, query: URLSearchParams) => import("./download.js").Paged} */
+const groupList = (tenant, query) => ({ route: "tenant/meter", query: new URLSearchParams([...query, ["tenant", tenant]]), limits: DOWNLOAD_LIMITS });
+
+/**
+ * The bars of all groups, for an answer that has only the greatest.
+ * @param {Answer} answer
+ * @param {{by: string[], where: string[], query: URLSearchParams}} asked
+ * @param {Job} job
+ * @returns {import("./download.js").Listing}
+ */
+function listingOf(answer, { by, where, query }, job) {
   // Only exact pages are saved.
-  ...fileOf({ ...answer, exact: true }, by, where),
-  route: "tenant/meter",
-  query: new URLSearchParams([...[...query].filter(([name]) => name !== "to"), ["tenant", answer.tenant], ["to", spanOf(answer.buckets).to]]),
-  unit: "group",
-  entriesOf: (/** @type {Answer} */ page) => groupsOf(page, by),
-  limits: DOWNLOAD_LIMITS,
-  command: "headcount usage --meter --by",
-});
+  const { name, head, row } = fileOf({ ...answer, exact: true }, by, where);
+  const list = groupList(answer.tenant, query);
+  list.query.set("to", spanOf(answer.buckets).to);
+  return { name, head, lines: pagesOf(list, job, (/** @type {Answer} */ page) => groupsOf(page, by).map(row)), unit: "group" };
+}
 
 /** @type {(groups: Group[], by: string[]) => string[] | null} What selects exactly these groups, if a request can. */
 function whereOf(groups, by) {
@@ -122,7 +132,11 @@ async function readNarrowed(ask, chosen, { bar, where }) {
   const ranking = span.from === bar ? await readGroups(ask, withinSpan(query, span)) : whole;
   const ungrouped = filtered(withinSpan(query, span), ofGroup);
   ungrouped.delete("by");
-  return { query, by, ofAll, span, whole, ranking, lead: ofGroup.length ? await ask(ungrouped) : ranking.answer };
+  const lead = ofGroup.length ? await ask(ungrouped) : ranking.answer;
+  const names = by.map((name) => ofGroup.find((filter) => filter.startsWith(`${name}:`))?.slice(name.length + 1));
+  const isOneGroup = by.length > 0 && ofGroup.length === by.length && !names.includes(undefined);
+  const picked = isOneGroup ? { names: names.map((name) => name || null), total: lead.total, values: [] } : undefined;
+  return { query, by, ofAll, span, whole, ranking, lead, picked };
 }
 
 /**
@@ -133,7 +147,7 @@ async function readNarrowed(ask, chosen, { bar, where }) {
  *   horizon, if the period begins earlier.
  */
 export async function readMeter(ask, chosen, { narrowing, since }) {
-  const { query, by, ofAll, span, whole: { answer, hasAll }, ranking, lead } = await readNarrowed(ask, withSince(chosen, since), narrowing);
+  const { query, by, ofAll, span, whole: { answer, hasAll }, ranking, lead, picked } = await readNarrowed(ask, withSince(chosen, since), narrowing);
   const { tenant, meter, measure, of = "", tz, buckets } = answer;
   const { exact, missing_partitions } = [answer, ranking.answer].find((it) => !it.exact) ?? lead;
   const groups = groupsOf(answer, by);
@@ -142,7 +156,11 @@ export async function readMeter(ask, chosen, { narrowing, since }) {
   const filtersOf = (/** @type {Group[]} */ some) => whereOf(some, by)?.concat(ofAll) ?? null;
   const isCut = Boolean(since) && span.from === buckets[0].from;
   const period = periodLabel([span], tz, isCut);
-  const caption = { tenant, meter, measure, of, ...span, period, where: ofAll, exact: ranking.answer.exact };
+  const caption = { tenant, meter, measure, of, ...span, period, where: ofAll };
+  const listing = async (/** @type {Job} */ job) => {
+    const all = await collect(groupList(tenant, withinSpan(query, span)), job, "group", (/** @type {Answer} */ page) => groupsOf(page, by));
+    return rankingListing(ranked(all), by, caption);
+  };
   // A link from the horizon would have bars that begin at its time of day.
   const linkedFrom = isCut ? chosen.get("from") ?? "" : span.from;
   const meaning = [
@@ -158,12 +176,15 @@ export async function readMeter(ask, chosen, { narrowing, since }) {
     headline: headlineOf(lead, period, narrowing.where),
     meaning: meaning.filter(Boolean).join(" "),
     legend: legendOf(series, filtersOf, pickedAt(buckets, narrowing.bar)),
-    grouping: { by, groups: groupsOf(ranking.answer, by), hasAll: ranking.hasAll, total: ranking.answer.total, measure, caption, series, whereOf: filtersOf },
+    grouping: {
+      by, picked, measure, caption, series, listing,
+      groups: groupsOf(ranking.answer, by), hasAll: ranking.hasAll, total: ranking.answer.total, whereOf: filtersOf,
+    },
     source: { tenant, meter, of, tz, ...span, linkedFrom, by, where: narrowing.where, since, period },
     content: contentOf(amountsOf(answer), series, measure),
     isEmpty: of ? answer.total === "0" : groups.length === 0 && buckets.every(({ value }) => value === (addsUp(measure) ? "0" : null)),
     save: () => save(answer, by, ofAll),
-    listing: hasAll ? undefined : listingOf(answer, by, ofAll, query),
+    listing: hasAll ? undefined : (/** @type {Job} */ job) => listingOf(answer, { by, where: ofAll, query }, job),
   };
 }
 

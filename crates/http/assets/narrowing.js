@@ -96,5 +96,5 @@ export function narrower(chart, pickers, narrow) {
       else show(buckets, shown);
     });
   }
-  return { element, show };
+  return { element, show, apply };
 }

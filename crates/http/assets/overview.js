@@ -161,8 +161,8 @@ function growing(session) {
         h("tr", {},
           h("td", {}, h("a", { href: pageOf(tenant) }, name(tenant))),
           h("td", { class: "number" }, count(added)))));
-      const lines = shown.map(({ tenant, new: added }) => [tenant, added, answer.seconds, Boolean(answer.approximate)]);
-      file = { name: "growing", head: ["tenant", "new", "seconds", "approximate"], numeric: [], rows: lines };
+      const lines = answer.tenants.map(({ tenant, new: added }) => [tenant, added, answer.seconds, Boolean(answer.approximate)]);
+      file = { name: `growing-top-${lines.length}.csv`, head: ["tenant", "new", "seconds", "approximate"], numeric: [], rows: lines };
       table.hidden = saving.hidden = shown.length === 0;
       markOld(table, false);
       const about = answer.approximate ? "About " : "";

@@ -101,20 +101,21 @@ function dayOf(bound, tz, shiftMs) {
 export const daysOf = ({ from, to, tz }) => [dayOf(from, tz, 0), dayOf(to, tz, -1)];
 
 /**
- * What an address chooses. `range` is empty if it has dates, `step` if that follows from their distance.
+ * What an address chooses. `range` is empty if it has dates of its own, and `step` if that follows from their distance.
  * @param {URLSearchParams} address
  */
 export function choiceOf(address) {
   const get = (/** @type {string} */ name) => address.get(name) ?? "";
-  const range = get("from") || get("to") ? "" : get("range") || "30d";
   // An address turns the + of Etc/GMT+5 into a space.
   const tz = get("tz").replace("GMT ", "GMT+") || "UTC";
+  const today = todayIn(tz);
+  const ended = [...RANGES].find(([, { from, to }]) => to?.(today) === get("to") && from(today) === get("from"));
+  const range = get("from") || get("to") ? ended?.[0] ?? "" : get("range") || "30d";
   const meter = get("meter");
   const measure = get("measure") || (meter ? "sum" : "distinct");
   const of = meter && measure === "distinct" ? get("of") || "user" : "";
   const choice = { range, from: get("from"), to: get("to"), step: get("step"), tz, meter, measure, of, by: meter && get("by"), window: get("window") };
   const { from, to } = RANGES.get(range) ?? {};
-  const today = todayIn(tz);
   return from ? { ...choice, from: from(today), to: to?.(today) ?? addDays(today, 1) } : choice;
 }
 
@@ -126,8 +127,22 @@ const given = (fields) => new URLSearchParams(Object.entries(fields).filter(([, 
 /** @type {(address: URLSearchParams) => string} */
 export const textOfAddress = (address) => String(address).replaceAll("%2F", "/");
 
-/** @type {(choice: Choice) => string} */
-export const addressOf = (choice) => textOfAddress(given(choice.range ? { ...choice, from: "", to: "" } : choice));
+/** @param {Choice} choice A range that has ended is written as dates, so that its link does not move with the calendar. */
+export function addressOf(choice) {
+  const { from, to } = RANGES.get(choice.range) ?? {};
+  const today = todayIn(choice.tz);
+  const period = from && to ? { range: "", from: from(today), to: to(today) } : choice.range && { from: "", to: "" };
+  return textOfAddress(given({ ...choice, ...period }));
+}
+
+/** @param {URLSearchParams} address Gets the dates of a range that has ended, in place of its name. */
+export function pinPeriod(address) {
+  const { range, from, to } = choiceOf(address);
+  if (!RANGES.get(range)?.to) return;
+  address.delete("range");
+  address.set("from", from);
+  address.set("to", to);
+}
 
 /** @param {Choice} choice */
 function fittingStep({ from, to, measure, window }) {

@@ -2,35 +2,21 @@
 // Invariant: names stay text, and floats give only the sizes of bars.
 
 import { changeOf } from "./change.js";
-import { dimensionColumns, filePart, marked, marksOf, tableButton } from "./csv.js";
 import { amount, paddingFor, unitsOf } from "./decimal.js";
-import { count, h, refill, reveal, setText } from "./dom.js";
+import { count, h } from "./dom.js";
 import { MEASURES, measurePhrase } from "./measures.js";
 import { groupSuffix } from "./narrowing.js";
-import { addsUp, colorOf, labelOf, nameOf } from "./stacks.js";
 
-/** @typedef {import("./stacks.js").Group} Group */
-/** @typedef {import("./stacks.js").Amounts & {names: (string | null)[], label: Node, color: string, before?: string | null, totalHref?: string}} Line */
 /**
- * @typedef {import("./measures.js").Measure & import("./period.js").Span & {meter: string, period: string, exact: boolean,
+ * @typedef {import("./stacks.js").Amounts & {rank: number | null, label: Node, color: string, before?: string | null,
+ *   totalHref?: string}} Line A group that was searched for may have no rank and no trend.
+ */
+/**
+ * @typedef {import("./measures.js").Measure & import("./period.js").Span & {meter: string, period: string,
  *   tenant?: string, where?: string[], prefix?: string}} Caption What the figures of a table measure. `period` is the span in words.
  */
-/** @typedef {{subjects: string[], lines: Line[], isRanked: boolean, whole: string | null, caption: Caption}} Ranking Shares are shown if `whole` is known. */
-/**
- * @typedef {object} Grouping
- * @property {string[]} by
- * @property {Group[]} groups
- * @property {boolean} hasAll False if the groups are only the greatest.
- * @property {string | null} total Of all groups, listed or not.
- * @property {string} measure
- * @property {Caption} caption
- * @property {import("./stacks.js").Series[]} series The chart's series, whose colours the rows share.
- * @property {(groups: Group[]) => string[] | null} [whereOf] The filters for a group's readings, which make its name a button.
- */
+/** @typedef {{lines: Line[], isRanked: boolean, whole: string | null, caption: Caption}} Ranking Shares are shown if `whole` is known. */
 
-/** The most groups that are ranked, and the groups that are shown until the user asks for more. */
-export const GROUPS_MAX = 100;
-const FIRST_GROUPS = 10;
 /** With an amount of more characters, a phone's row has no room for a name beside it. */
 const SHORT_AMOUNT_MAX = 15;
 /** The height of a small chart in its own units, and the least of a bar that is not 0. */
@@ -65,13 +51,13 @@ function spark(values, color) {
 }
 
 /** @type {(part: string | null, whole: string | null) => bigint | null} In tenths of a percent. With credits, a part may be no fraction. */
-function tenthsOf(part, whole) {
+export function tenthsOf(part, whole) {
   const [units, all] = [unitsOf(part ?? "0"), unitsOf(whole ?? "0")];
   return all <= 0n || units < 0n || units > all ? null : (units * 2000n + all) / (2n * all);
 }
 
 /** @type {(tenths: bigint | null) => string | null} */
-const percentOf = (tenths) => (tenths == null ? null : `${tenths / 10n}.${tenths % 10n}`);
+export const percentOf = (tenths) => (tenths == null ? null : `${tenths / 10n}.${tenths % 10n}`);
 
 /** @type {(part: string | null, whole: string) => (Element | string)[]} */
 function shareOf(part, whole) {
@@ -86,29 +72,15 @@ function shareOf(part, whole) {
 export const ranked = (rows) => rows.toSorted((a, b) =>
   (a.total == null || b.total == null ? Number(a.total == null) - Number(b.total == null) : Number(unitsOf(b.total) - unitsOf(a.total))));
 
-/** @type {(ranking: Ranking, kind: string) => import("./csv.js").Table} */
-export function rankingFile({ subjects, lines, whole, caption }, kind) {
-  const { tenant, meter, measure, of, from, to, exact } = caption;
-  const [owner, numeric] = [tenant == null ? [] : [tenant], ["value", "percent", "before"]];
-  const [first, others] = [owner.map(() => "tenant"), ["meter", "measure", "of", "from", "to", ...numeric, "exact"]];
-  return marked({
-    name: [meter || "usage", ...owner, kind, from.slice(0, 10)].map(filePart).join("-"),
-    head: [...first, ...dimensionColumns(subjects, [...first, ...others, ...marksOf(caption).head]), ...others],
-    numeric,
-    rows: lines.map(({ names, total, before }) =>
-      [...owner, ...names, meter, measure, of, from, to, total, percentOf(tenthsOf(total, whole)), before, exact]),
-  }, caption);
-}
-
 /** @type {(ranking: Ranking, subject: string) => HTMLElement} `subject` is the heading of the names. */
 export function rankingTable({ lines, isRanked, whole, caption }, subject) {
   const [ofTotal, ofBefore] = [paddingFor(lines.map((line) => line.total)), paddingFor(lines.map((line) => line.before ?? null))];
   const [hasTrend, hasBefore] = [lines.some((line) => line.values.length > 1), lines.some((line) => line.before !== undefined)];
-  /** @type {(line: Line, at: number) => HTMLElement} */
-  const row = ({ label, color, values, total, totalHref, before = null }, at) => h("tr", {},
-    isRanked ? h("td", { class: "rank" }, count(at + 1)) : null,
+  /** @type {(line: Line) => HTMLElement} */
+  const row = ({ rank, label, color, values, total, totalHref, before = null }) => h("tr", {},
+    isRanked ? h("td", { class: "rank" }, count(rank)) : null,
     h("th", { scope: "row", class: "subject" }, label),
-    hasTrend ? h("td", { class: "trend" }, spark(values, color)) : null,
+    hasTrend ? h("td", { class: "trend" }, values.length ? spark(values, color) : null) : null,
     h("td", { class: "number amount", "data-padding": ofTotal(total) }, totalHref ? h("a", { href: totalHref }, amount(total)) : amount(total)),
     whole == null ? null : h("td", { class: "share", "data-color": color }, shareOf(total, whole)),
     hasBefore ? h("td", { class: "number before", "data-padding": ofBefore(before) }, amount(before)) : null,
@@ -124,53 +96,4 @@ export function rankingTable({ lines, isRanked, whole, caption }, subject) {
       head(caption.meter ? MEASURES[caption.measure] : "Ids", "number amount"),
       head("Share", "share", whole != null), head("Before", "number before", hasBefore), head("Change", "number delta", hasBefore))),
     h("tbody", {}, lines.map(row)));
-}
-
-/** @type {(grouping: Grouping) => Line[]} */
-const linesOf = ({ groups, series, whereOf }) => ranked(groups).map((group) => {
-  const [where, text] = [whereOf?.([group]), nameOf(labelOf(group))];
-  return { ...group, color: colorOf(group, series), label: where ? h("button", { "data-where": JSON.stringify(where) }, text) : text };
-});
-
-/**
- * The groups of a meter, ranked. New numbers keep the table unfolded, and a newly picked group is never folded away.
- * @param {"h2" | "h3"} heading
- */
-export function groupRanking(heading) {
-  /** @type {Grouping | undefined} */
-  let shown;
-  let [isUnfolded, picked] = [false, ""];
-  const [title, hint, table] = [h(heading), h("span", { class: "quiet" }), h("div")];
-  const more = h("button", { class: "plain" });
-  /** @type {Ranking | undefined} */
-  let drawn;
-  const saving = tableButton("Download groups", () => drawn && rankingFile(drawn, "groups"));
-  const element = h("div", { class: "ranking groups", hidden: true }, h("div", { class: "row" }, title, hint, saving), table, more);
-  const draw = () => {
-    element.hidden = !shown?.groups.length;
-    if (!shown?.groups.length) return table.replaceChildren();
-    const { by, groups, hasAll, total, measure, caption, whereOf } = shown;
-    const lines = linesOf(shown).slice(0, isUnfolded ? GROUPS_MAX : FIRST_GROUPS);
-    setText(title, `${hasAll && lines.length === groups.length ? "Ranked" : `Top ${lines.length}`} by ${by.join(", ")}`);
-    setText(hint, whereOf ? `Choose a name for its ${measure === "distinct" ? "values" : "readings"}.` : "");
-    drawn = { subjects: by, lines, isRanked: true, whole: addsUp(measure) ? total : null, caption };
-    refill(table, rankingTable(drawn, by.join(", ")));
-    more.hidden = groups.length <= FIRST_GROUPS;
-    setText(more, isUnfolded ? "Fewer groups" : "More groups");
-  };
-  more.addEventListener("click", () => {
-    isUnfolded = !isUnfolded;
-    draw();
-    if (!isUnfolded) reveal(element);
-  });
-  /** @type {(next: Grouping | undefined, where?: string[]) => void} */
-  const show = (next, where = []) => {
-    const isPicked = (/** @type {Group} */ group) => JSON.stringify(next?.whereOf?.([group])) === picked;
-    const before = picked;
-    [shown, picked] = [next, JSON.stringify(where)];
-    isUnfolded ||= picked !== before && ranked(next?.groups ?? []).findIndex(isPicked) >= FIRST_GROUPS;
-    saving.disabled = false;
-    draw();
-  };
-  return { element, show, expire: () => (saving.disabled = true) };
 }

@@ -21,7 +21,7 @@ import { warning } from "./notices.js";
  * @property {string[]} turns The labels of the buttons to the previous and the next page.
  * @property {(of: string) => (Node | string)[]} titleOf
  * @property {(selection: import("./counted.js").Selection, cursor: string, signal: AbortSignal) => Promise<Shown>} read
- * @property {(selection: import("./counted.js").Selection) => import("./download.js").Listing} listingOf
+ * @property {(selection: import("./counted.js").Selection, job: import("./download.js").Job) => import("./download.js").Listing} listingOf
  */
 
 /** The pages that "Newer" goes back through. From the earliest of them, it goes to the first. */
@@ -48,7 +48,8 @@ const READINGS = {
   listingOf,
 };
 
-export function readings() {
+/** @param {import("./address.js").Place} place Its parameter `after` is the cursor of the page that is shown. */
+export function readings(place) {
   /** @type {Source | undefined} */
   let source;
   /** @type {Shown | undefined} */
@@ -63,7 +64,7 @@ export function readings() {
     if (!source) throw new Failure(null, "The period is not known yet");
     return source;
   };
-  const saving = download("Download readings", () => kind.listingOf(selection()));
+  const saving = download("Download readings", (job) => kind.listingOf(selection(), job));
   const title = h("h3", { tabindex: -1 }, "Readings");
   const [caption, problem, table] = [h("p", { class: "quiet" }), h("div", { role: "status" }), h("div")];
   const remark = h("p", { class: "quiet", role: "status" });
@@ -72,8 +73,11 @@ export function readings() {
   const pages = h("nav", { class: "pages", "aria-label": "Pages of the readings", hidden: true }, newer, older);
   const element = h("div", { class: "box readings", hidden: true },
     h("div", { class: "row" }, title, saving.button), caption, saving.status, problem, remark, table, pages);
-  saving.button.className = "plain";
 
+  const setCursors = (/** @type {string[]} */ next) => {
+    cursors = next.slice(-CURSORS_MAX);
+    place.note("after", cursors.at(-1) ?? "");
+  };
   const load = async () => {
     if (!source) return;
     running.abort();
@@ -88,6 +92,8 @@ export function readings() {
       refill(problem, error.expiredBefore
         ? h("p", { class: "quiet" }, `${error.message}. Updating…`)
         : trouble(`The ${kind.noun} could not be listed. ${error.message}`, error.detail));
+      // A link may have a cursor from before the horizon.
+      if (error.expiredBefore) setCursors([]);
       announceExpiry(error);
     }
     setText(remark, page?.remark ?? "");
@@ -111,7 +117,7 @@ export function readings() {
   const turnPage = (next) => {
     reveal(title);
     expire();
-    cursors = next.slice(-CURSORS_MAX);
+    setCursors(next);
     load();
   };
   /** @param {Kind} next */
@@ -128,8 +134,9 @@ export function readings() {
     element,
     /** @type {(next: Source, isEmpty: boolean) => Promise<void>} Follows a new answer of the chart. Ends once no old rows look current. */
     async show(next, isEmpty) {
+      if (!source) cursors = place.current().getAll("after");
       // The rows and the cursor of a later page may have expired.
-      if (next.since !== source?.since) cursors = [];
+      else if (next.since !== source.since) setCursors([]);
       [source, isChartEmpty] = [next, isEmpty];
       switchTo(next.of ? COUNTED : READINGS);
       refill(title, kind.titleOf(next.of));
@@ -149,8 +156,7 @@ export function readings() {
     stop() {
       expire();
       [source, cursors] = [undefined, []];
-      saving.cancel();
-      saving.button.disabled = true;
+      saving.expire();
     },
   };
 }

@@ -1,6 +1,7 @@
 // The groups of a meter as a chart: the largest in colours, the rest folded into one.
 // Invariant: floats give only heights. Every amount that is written is exact, and only amounts that add up are stacked.
 
+import { COLORS, colorsOf } from "./colors.js";
 import { amount, magnitude, textOf, unitsOf } from "./decimal.js";
 import { count, digits, h } from "./dom.js";
 import { MEASURES } from "./measures.js";
@@ -11,8 +12,6 @@ import { MEASURES } from "./measures.js";
 /** @typedef {{total: string | null, buckets: (import("./period.js").Span & {value: string | null})[]}} Totals As the service writes them. */
 /** @typedef {Totals & {groups?: (Totals & {dimensions: Record<string, string | null>})[]}} Grouped */
 
-/** The groups that are told apart; style.css has a colour for each. */
-const COLORS = 6;
 /** If the other groups take more than this many times the room of the coloured ones, stacks would be nearly all grey. */
 const OTHER_RATIO_MAX = 2n;
 export const UNSTACKED = "There are too many groups to stack, so the chart shows their total.";
@@ -31,18 +30,19 @@ function combine(amounts, measure) {
 /** @type {(totals: Totals) => Amounts} */
 export const amountsOf = ({ total, buckets }) => ({ total, values: buckets.map((bucket) => bucket.value) });
 
-/** @type {(answer: Grouped, by: string[]) => Group[]} */
+/** @type {(answer: Pick<Grouped, "groups">, by: string[]) => Group[]} */
 export const groupsOf = ({ groups = [] }, by) =>
   groups.map((group) => ({ names: by.map((name) => group.dimensions[name]), ...amountsOf(group) }));
 
 /** @type {(group: Group) => Pick<Series, "label" | "isOwn">} */
 export const labelOf = ({ names }) => ({ label: names.map((name) => name ?? "(none)").join(", "), isOwn: names.every((name) => name == null) });
 
-/** @type {(group: Group, series: Series[]) => string} The group may be that of another answer, for a picked bar. */
-export function colorOf(group, series) {
-  const isSame = (/** @type {Group} */ { names }) => names.every((name, at) => name === group.names[at]);
-  return series.find((it) => it.groups.some(isSame))?.color ?? (series.length ? "--chart-other" : "--chart-1");
-}
+/** @type {(group: Group) => (other: Group) => boolean} The two may be of different answers, as for a picked bar. */
+export const isSameAs = (group) => ({ names }) => names.every((name, at) => name === group.names[at]);
+
+/** @type {(group: Group, series: Series[]) => string} */
+export const colorOf = (group, series) =>
+  series.find((it) => it.groups.some(isSameAs(group)))?.color ?? (series.length ? "--chart-other" : "--chart-1");
 
 /** @type {(groups: Amounts[], measure: string) => Amounts} */
 const folded = (groups, measure) => ({
@@ -58,7 +58,7 @@ function remainder(whole, part) {
 }
 
 /**
- * The groups that take the most room, in the service's order, so that they keep their colours. Then all others as one.
+ * The groups that take the most room, in the service's order. Then all others as one.
  * Empty if the others would dwarf the coloured groups.
  * @param {Group[]} groups
  * @param {string} measure
@@ -70,15 +70,16 @@ export function seriesOf(groups, measure, whole) {
   const room = (/** @type {Amounts} */ { total, values }) =>
     (addsUp(measure) ? values : [total]).reduce((sum, it) => sum + magnitude(unitsOf(it ?? "0")), 0n);
   const ranked = groups.map((group) => ({ group, size: room(group) })).sort((a, b) => Number(b.size - a.size));
-  const largest = new Set(ranked.slice(0, COLORS).map(({ group }) => group));
-  const series = groups.filter((group) => largest.has(group)).map((group, at) => ({
+  const largest = ranked.slice(0, COLORS).map(({ group }) => group);
+  const colors = colorsOf(largest.map((group) => labelOf(group).label));
+  const series = groups.filter((group) => largest.includes(group)).map((group) => ({
     ...labelOf(group),
-    color: `--chart-${at + 1}`,
+    color: colors[largest.indexOf(group)],
     total: group.total,
     values: group.values,
     groups: [group],
   }));
-  const rest = groups.filter((group) => !largest.has(group));
+  const rest = groups.filter((group) => !largest.includes(group));
   // An answer does not say which group's latest value is the latest of all, or which values groups share.
   const canFold = addsUp(measure) || (measure === "max" && !whole);
   if (rest.length === 0 || !canFold) return series;

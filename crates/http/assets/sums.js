@@ -2,6 +2,7 @@
 // Each total is in the measure that the user prefers for the meter.
 // Invariant: a read of a tenant takes at most 1 + 2 × METERS_MAX requests, one at a time, and a sum that is not exact says so.
 
+import { fileName, marked } from "./csv.js";
 import { amount } from "./decimal.js";
 import { Failure, count, digits, h, read } from "./dom.js";
 import { unexpired, withSince } from "./horizon.js";
@@ -76,10 +77,11 @@ export const phrasesOf = ({ sums, more }) => [
  * A page of the list: a row for each tenant and meter, or one for a tenant without meters.
  * @param {{tenants: {tenant: string, count: number}[], exact: boolean}} page
  * @param {Map<string, Sums>} found The sums of each tenant of the page.
+ * @param {string} prefix
  * @returns {import("./csv.js").Table}
  */
-export const sumsFile = ({ tenants, exact }, found) => ({
-  name: "tenants-page",
+export const sumsFile = ({ tenants, exact }, found, prefix) => marked({
+  name: fileName(["tenants-page-from", tenants[0].tenant], { prefix }),
   head: ["tenant", "ids", "meter", "measure", "of", "since", "value", "more_meters", "exact"],
   numeric: ["value"],
   rows: tenants.flatMap(({ tenant, count: ids }) => {
@@ -87,4 +89,4 @@ export const sumsFile = ({ tenants, exact }, found) => ({
     return (sums.length ? sums : [null]).map((sum) =>
       [tenant, ids, sum?.meter, sum?.measure, sum?.of, since, sum?.total, more, exact && sum?.exact !== false]);
   }),
-});
+}, { prefix });

@@ -1,20 +1,16 @@
-// Voids an id, erases a tenant, and reopens its name. Nothing is voided or erased without a confirmation.
-// Invariant: an id is voided only after an exact look-up has found it among the items.
+// The forms that void an id, erase a tenant, and reopen its name.
+// Invariant: nothing is voided or erased without a confirmation.
 
 import { Failure, count, h, request, reveal, setText } from "./dom.js";
+import { UNCHECKED, voidId } from "./voiding.js";
 
 /** How long the page waits for a reopening, which purges first, in milliseconds. */
 const REOPEN_MS = 3_600_000;
-const ID_CHARS_MAX = 512;
 /** Readings are counted as in `reading_count.rs`: by listing this many entries, and beyond that by this many meters. */
 const [LISTED_ENTRIES_MAX, COUNTED_METERS_MAX] = [10_000, 16];
 /** No reading is dated further ahead of the clock. */
 const AHEAD_MAX_MS = 48 * 3_600_000;
 
-const UNCHECKED = "The command headcount void --unchecked voids an id without looking it up.";
-
-/** @typedef {{counted: boolean, voided: boolean}} Item */
-/** @typedef {{meters: object, expired?: object, voided: boolean}} Reading */
 /** @typedef {{readings: {id: string | null, values: object}[], next_cursor?: string, exact: boolean, expired_before?: string}} Page */
 
 /** @type {(id: string) => HTMLInputElement} */
@@ -29,36 +25,11 @@ const asking = (input, label, action) => [
 /** @type {(number: number, noun: string) => string} */
 const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 
-/** @type {(path: string, body: unknown) => Promise<unknown>} */
-const post = (path, body) => request(path, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
-
 /** @param {unknown} error */
 function reason(error) {
   if (!(error instanceof Failure)) throw error;
   if (error.status === 0) return "No answer. It is safe to try again.";
   return [error.message, error.detail].filter(Boolean).join(". ");
-}
-
-/** @type {(tenant: string, id: string) => Promise<string>} Why an id that is no item is not voided. */
-async function refusalOf(tenant, id) {
-  const answer = await post("readings/voids/look-up?consistency=strong", { ids: [[tenant, id]] });
-  const [{ meters, expired, voided }] = /** @type {{readings: Reading[]}} */ (answer).readings;
-  if (voided) return `Nothing was voided: ${id} is a reading that is voided already.`;
-  if (!expired && !Object.keys(meters).length) return `Nothing was voided: ${id} is unknown. Check the id. ${UNCHECKED}`;
-  return `Nothing was voided: ${id} is a reading, and this form voids items. The command headcount void --readings voids readings.`;
-}
-
-/** @type {(tenant: string, input: HTMLInputElement) => Promise<string>} */
-async function voidId(tenant, { value: id }) {
-  if (id === "." || id === "..") return "An id can't be . or .. alone.";
-  if ([...id].length > ID_CHARS_MAX) return `Nothing was voided: the id has more than ${ID_CHARS_MAX} characters.`;
-  const [item] = /** @type {{items: Item[]}} */ (await post("voids/look-up?consistency=strong", [{ tenant, id }])).items;
-  if (item.voided) return `${id} was voided already.`;
-  if (!item.counted) return refusalOf(tenant, id);
-  if (!confirm(`Void the id ${id} of ${tenant} for ever? It leaves the count and every period.`)) return "Nothing was voided.";
-  const answer = await post("voids?partial=true", { id, tenant });
-  const [refusal] = /** @type {{errors?: {detail: string}[]}} */ (answer).errors ?? [];
-  return refusal ? `Nothing was voided: the ${refusal.detail}.` : `${id} is voided.`;
 }
 
 /** @type {(tenant: string) => Promise<string>} The number of readings that count, or a lower bound. */
@@ -110,14 +81,14 @@ export async function takingBack(element, tenant, mayRead, changed) {
   };
   let isBusy = false;
 
-  /** @type {(title: string, text: string, work: () => Promise<string>, controls: HTMLElement[]) => HTMLElement} */
+  /** @type {(title: string, text: string, work: (choice: string) => Promise<string>, controls: HTMLElement[]) => HTMLElement} */
   const form = (title, text, work, controls) => {
-    const onsubmit = async (/** @type {Event} */ event) => {
+    const onsubmit = async (/** @type {SubmitEvent} */ event) => {
       event.preventDefault();
       if (isBusy) return;
       isBusy = true;
       setText(status, "Working…");
-      setText(status, await work().catch(reason));
+      setText(status, await work(event.submitter?.getAttribute("value") ?? "").catch(reason));
       isBusy = false;
       if (made.hidden) status.focus();
       reveal(status);
@@ -142,8 +113,17 @@ export async function takingBack(element, tenant, mayRead, changed) {
     return reopened ? "The name is open again, and empty." : "The name was open already.";
   };
   const never = "A cluster can never use the name again.";
-  const voiding = form("Void an id", "The id leaves the count and every period for ever, even if it is posted again later.",
-    async () => (mayRead ? voidId(tenant, id) : `Nothing was voided: this key may not read. ${UNCHECKED}`), asking(id, "Id to void", "Void"));
+  const choices = h("p", { class: "row", hidden: true }, Object.entries({ item: "Void the item", reading: "Void the reading", both: "Void both" })
+    .map(([value, label]) => h("button", { class: "danger", value }, label)));
+  id.addEventListener("input", () => (choices.hidden = true));
+  const takeBack = async (/** @type {string} */ choice) => {
+    if (!mayRead) return `Nothing was voided: this key may not read. ${UNCHECKED}`;
+    if (choice) id.focus();
+    choices.hidden = true;
+    return voidId(tenant, id.value, choice, () => (choices.hidden = false));
+  };
+  const voiding = form("Void an id", "The item or reading leaves every count and total for ever, even if it is posted again later.",
+    takeBack, [...asking(id, "Id to void", "Void"), choices]);
   const erasing = form("Erase the tenant",
     `All its ids and readings are lost, and new ones are refused. ${state.can_reopen ? "You can then reopen the name, empty." : never}`,
     erase, [holdings, ...asking(name, "Type its name to confirm", "Erase")]);

@@ -1,13 +1,12 @@
 // The tenants: a list by prefix, and a page for each.
 
 import { pageOf } from "./address.js";
-import { csvField, marked, marksOf, tableButton } from "./csv.js";
-import { count, h, may, name, rate, refill, replace, request, reveal, setText, trouble } from "./dom.js";
-import { download } from "./download.js";
-import { lookUp } from "./look-up.js";
+import { csvField, fileName, tableButton } from "./csv.js";
+import { count, h, may, mayPass, name, rate, refill, replace, request, reveal, setText, trouble } from "./dom.js";
+import { download, pagesOf } from "./download.js";
+import { loaded } from "./parts.js";
 import { instantLabel } from "./period.js";
 import { markOld, repeat } from "./refresh.js";
-import { followSums, phrasesOf, sumsFile } from "./sums.js";
 
 /** Tenants on a page of the list. */
 const PAGE = 50;
@@ -15,6 +14,9 @@ const PAGE = 50;
 const REFRESH_MS = 2000;
 /** Tenants in one request of a download, and in one that every release allows. */
 const DOWNLOAD_LIMITS = [10_000, 1000];
+
+/** sums.js, which the list loads before its first read. */
+let summing;
 
 /** The address of the list with these parameters. Empty ones are left out. */
 function listHref(parameters) {
@@ -36,21 +38,19 @@ function row({ tenant, count: value }) {
     setText(cell, value === 0 && sums.firstChild ? "" : count(value));
   };
   const setSums = (found) => {
-    refill(sums, found ? phrasesOf(found) : null);
+    refill(sums, found ? summing.phrasesOf(found) : null);
     set(value);
   };
   return { element, set, setSums };
 }
 
 /** All tenants with a prefix, as `headcount export` writes them. */
-const listing = (prefix) => ({
-  route: "tenants",
-  query: new URLSearchParams({ prefix }),
-  limits: DOWNLOAD_LIMITS,
+const listing = (prefix, job) => ({
+  name: fileName(["tenants"], { prefix }),
   head: "tenant,count",
-  row: ({ tenant, count }) => `${csvField(tenant)},${count}`,
-  name: `tenants${marksOf({ prefix }).suffix}.csv`,
-  command: "headcount export",
+  lines: pagesOf({ route: "tenants", query: new URLSearchParams({ prefix }), limits: DOWNLOAD_LIMITS }, job,
+    (page) => page.tenants.map(({ tenant, count }) => `${csvField(tenant)},${count}`)),
+  unit: "tenant",
 });
 
 export function tenants(parameters) {
@@ -79,9 +79,10 @@ export function tenants(parameters) {
   const note = h("div", { role: "status" }, h("p", { class: "quiet" }, "Loading…"));
   const pages = h("nav", { class: "pages", "aria-label": "Pages of the list" });
   const unsummed = h("div", { role: "status" });
-  const saving = download("Download CSV", () => listing(prefix));
+  const saving = download("Download CSV", (job) => listing(prefix, job));
+  saving.button.className = "";
   let page = null;
-  const savingPage = tableButton("Download this page", () => marked(sumsFile(page, sums), { prefix }));
+  const savingPage = tableButton("Download this page", () => summing.sumsFile(page, sums, prefix));
   savingPage.disabled = true;
   const element = h("div", {},
     h("h1", {}, "Tenants"),
@@ -109,7 +110,7 @@ export function tenants(parameters) {
     const rank = ({ tenant, count }) => (sums.get(tenant) ? 2 : Math.sign(count));
     const names = listed.toSorted((a, b) => rank(a) - rank(b)).map(({ tenant }) => tenant);
     sums = new Map(names.map((tenant) => [tenant, sums.get(tenant)]));
-    stopSums = followSums(names, (tenant, found) => {
+    stopSums = summing.followSums(names, (tenant, found) => {
       if (found.sums.length && sumsHead.textContent !== sumsTitle(found.since)) {
         setText(sumsHead, sumsTitle(found.since));
         // Sums of the previous heading go. A tenant without meters may have been read in this round already.
@@ -123,6 +124,7 @@ export function tenants(parameters) {
   };
   const close = repeat(async () => {
     try {
+      summing ??= await loaded(import("./sums.js"));
       const query = new URLSearchParams({ prefix, cursor, limit: PAGE });
       if (!cursor) query.delete("cursor");
       const answer = await request(`tenants?${query}`);
@@ -161,13 +163,12 @@ export function tenants(parameters) {
   return { element, close: leave };
 }
 
-/** A form with one field for an id, whose answer is shown below it. */
-function idForm(label, action, work) {
+/** A form with one field for an id, whose answer is shown below it. With `first`, it asks at once. */
+function idForm(label, action, work, first) {
   const id = `id-${action.toLowerCase().replaceAll(" ", "-")}`;
-  const field = h("input", { id, required: true, autocomplete: "off", spellcheck: "false" });
+  const field = h("input", { id, value: first, required: true, autocomplete: "off", spellcheck: "false" });
   const answer = h("p", { role: "status" });
-  const submit = async (event) => {
-    event.preventDefault();
+  const ask = async () => {
     try {
       refill(answer, await work(field.value));
     } catch (failure) {
@@ -175,8 +176,13 @@ function idForm(label, action, work) {
       const text = [failure.message, failure.detail].filter(Boolean).join(". ");
       setText(answer, isSilent ? "No answer. Send it again: an id counts once." : text);
     }
+  };
+  const submit = async (event) => {
+    event.preventDefault();
+    await ask();
     reveal(answer);
   };
+  if (first) ask();
   return h("form", { class: "box", onsubmit: submit },
     h("label", { for: id }, label),
     h("div", { class: "row" }, field, h("button", {}, action)),
@@ -186,16 +192,19 @@ function idForm(label, action, work) {
 /** The forms that void and erase. They are loaded when they are unfolded. */
 function takeBack(tenant, session, changed) {
   const forms = h("div", {});
-  const part = {};
+  let show;
+  let hasFailed = false;
   const ontoggle = async () => {
+    hasFailed = false;
     try {
-      part.show ??= await (await import("./taking-back.js")).takingBack(forms, tenant, may(session, "read"), changed);
+      show ??= await (await loaded(import("./taking-back.js"))).takingBack(forms, tenant, may(session, "read"), changed);
     } catch (failure) {
-      refill(forms, trouble(failure.message, failure.status ? failure.detail : "Reload the page."));
+      hasFailed = mayPass(failure);
+      refill(forms, trouble(failure.message, failure.detail));
     }
   };
-  part.element = h("details", { class: "back", ontoggle }, h("summary", {}, "Void, erase or reopen"), forms);
-  return part;
+  const element = h("details", { class: "back", ontoggle }, h("summary", {}, "Void, erase or reopen"), forms);
+  return { element, show: (isErased) => (hasFailed ? ontoggle() : show?.(isErased)) };
 }
 
 /** The usage of a tenant. Its code is loaded when a page first shows it. */
@@ -203,17 +212,22 @@ function usage(tenant, parameters, session) {
   const element = h("div", {}, h("p", { class: "quiet" }, "Loading…"));
   const lead = h("div", { class: "selected" });
   let [part, isClosed] = [null, false];
-  import("./usage.js").then((loaded) => {
+  const opening = loaded(import("./usage.js")).then((module) => {
     if (isClosed) return;
-    part = loaded.usage(tenant, parameters, session);
+    part = module.usage(tenant, parameters, session);
     element.replaceChildren(part.element);
     lead.append(part.lead);
-  }, () => refill(element, trouble("The usage could not be loaded", "Reload the page.")));
+  }, (failure) => refill(element, trouble(failure.message, failure.detail)));
   const close = () => {
     isClosed = true;
     part?.close();
   };
-  return { element, lead, reload: () => part?.reload(), close };
+  const lookUp = async (id) => {
+    await opening;
+    part?.note("id", id);
+    return (await loaded(import("./look-up.js"))).lookUp(tenant, id);
+  };
+  return { element, lead, lookUp, reload: () => part?.reload(), close };
 }
 
 export function tenant(tenant, parameters, session) {
@@ -236,7 +250,7 @@ export function tenant(tenant, parameters, session) {
       open.hidden = answer.erased === true;
       if (used) used.lead.hidden = open.hidden;
       refill(erased, open.hidden ? trouble("This tenant is erased", "Its items are refused.") : null);
-      back?.show?.(open.hidden);
+      back?.show(open.hidden);
       const at = performance.now();
       const passed = before ? at - before.at : Infinity;
       if (passed >= REFRESH_MS / 2) {
@@ -270,7 +284,7 @@ export function tenant(tenant, parameters, session) {
   const erased = h("div", { role: "status" });
   const open = h("div", {}, used?.element,
     h("div", { class: "boxes" },
-      may(session, "read") ? idForm("Is an id counted?", "Look up", (id) => lookUp(tenant, id)) : null,
+      used && idForm("Is an id counted?", "Look up", used.lookUp, parameters.get("id")),
       may(session, "write") ? idForm("Count an id", "Add", add) : null));
   const element = h("div", {},
     h("p", {}, h("a", { href: "#/tenants" }, "Tenants")),

@@ -3,34 +3,31 @@
 
 import { pageOf } from "./address.js";
 import { changeOf } from "./change.js";
-import { filePart } from "./csv.js";
-import { amount, textOf, unitsOf } from "./decimal.js";
+import { amount, sumOf } from "./decimal.js";
 import { count, digits, figure, h, name } from "./dom.js";
 import { measurePhrase } from "./measures.js";
-import { narrowedAddress } from "./narrowing.js";
+import { groupSuffix, narrowedAddress } from "./narrowing.js";
 import { periodLabel, spanOf, textOfAddress } from "./period.js";
 import { ranked } from "./ranking.js";
 import { addsUp, colorOf, contentOf, seriesOf } from "./stacks.js";
+import { filterOf } from "./totals.js";
 
 /** @typedef {import("./totals.js").Row} Row */
 /** @typedef {import("./totals.js").Totals} Totals */
 /** @typedef {import("./period.js").Choice} Choice */
+/** @typedef {import("./totals.js").Selection} Selection */
 
 /** @type {(choice: Choice) => boolean} Each tenant has its own ids, so their counts add up. */
 const isAdditive = ({ meter, measure }) => !meter || addsUp(measure);
 
-/** @type {(amounts: (string | null)[]) => string | null} Unknown if a part is. */
-const sumOf = (amounts) =>
-  (amounts.includes(null) ? null : textOf(amounts.reduce((sum, it) => sum + unitsOf(it ?? "0"), 0n)));
-
 /** @type {(totals: Totals, choice: Choice) => Omit<Row, "tenant"> | null} All tenants together, if that is known. */
-function grandOf({ grand, rows, buckets, isWhole }, choice) {
+export function grandOf({ grand, rows, buckets, isWhole }, choice) {
   if (grand || !isWhole || !isAdditive(choice)) return grand;
   const values = buckets.map((_, at) => sumOf(rows.map((row) => row.values[at])));
   return { total: sumOf(rows.map((row) => row.total)), before: sumOf(rows.map((row) => row.before)), values };
 }
 
-/** @type {(totals: Totals, choice: Choice) => (HTMLElement | string | null)[]} */
+/** @type {(totals: Totals, choice: Selection) => (HTMLElement | string | null)[]} */
 export function headlineOf(totals, choice) {
   const { tenantCount, buckets, exact } = totals;
   const grand = grandOf(totals, choice);
@@ -43,7 +40,7 @@ export function headlineOf(totals, choice) {
     exact ? "" : " (not exact)",
     change === "–" ? null : " · ",
     change === "–" ? null : digits(change, "change"),
-    h("span", { class: "quiet" }, ` · ${tenants}${periodLabel(buckets, choice.tz, totals.isCut)}`),
+    h("span", { class: "quiet" }, ` · ${tenants}${periodLabel(buckets, choice.tz, totals.isCut)}`, groupSuffix(filterOf(choice).where)),
   ];
 }
 
@@ -65,39 +62,37 @@ export function chartOf(totals, choice) {
   const ofGroups = groups[0]?.values.length === grand.values.length ? seriesOf(groups, measure, hasAll ? null : grand) : [];
   const ofTenants = totals.isWhole && !choice.by ? seriesOf(rows, measure) : [];
   const series = [...ofTenants, ...ofGroups];
-  // The prefix keeps a name apart from the other columns.
-  const numeric = ["value", ...series.map(({ label }) => `${choice.by || "tenant"}:${label}`)];
-  const file = {
-    name: `${filePart(choice.meter || "usage")}-bars-${totals.buckets[0].from.slice(0, 10)}`,
-    head: ["meter", "measure", "from", "to", ...numeric, "exact"],
-    numeric,
-    rows: totals.buckets.map(({ from, to }, at) =>
-      [choice.meter, choice.measure, from, to, ...[grand, ...series].map(({ values }) => values[at]), totals.exact]),
-  };
-  return { content: contentOf(grand, series, measure), ofGroups, ofTenants, file, isUnstacked: groups.length > 0 && ofGroups.length === 0 };
+  return { content: contentOf(grand, series, measure), ofGroups, ofTenants, isUnstacked: groups.length > 0 && ofGroups.length === 0 };
+}
+
+/** @type {(totals: Totals, selection: Selection) => import("./ranking.js").Caption} */
+export function captionOf({ buckets, isCut }, selection) {
+  const { meter, measure, of, tz } = selection;
+  return { meter, measure, of, ...spanOf(buckets), ...filterOf(selection), period: periodLabel(buckets, tz, isCut) };
 }
 
 /**
  * The tables, which share the colours of the chart.
  * @param {Totals} totals Of the picked bar, or of the whole period. It has a tenant.
- * @param {Choice} choice
- * @param {{bar: string, prefix: string}} selection
+ * @param {Selection} selection
  * @param {ReturnType<typeof chartOf>} chart
  */
-export function tablesOf(totals, choice, { bar, prefix }, chart) {
-  const { isWhole, isRanked, buckets, exact } = totals;
+export function tablesOf(totals, selection, chart) {
+  const choice = { ...selection, prefix: "", order: "", top: "", cursor: "", bar: "", where: "" };
+  const { isWhole, isRanked } = totals;
   const { groups = [], hasAll = true } = totals.grand ?? {};
-  const address = textOfAddress(narrowedAddress(choice, { bar, where: [] }));
-  const lines = rowsOf(totals).map((row) => {
+  const address = textOfAddress(narrowedAddress(choice, { bar: selection.bar, where: filterOf(selection).where }));
+  const lines = rowsOf(totals).map((row, at) => {
     const href = `${pageOf(row.tenant)}?${address}`;
     const before = totals.expiredBefore ? undefined : row.before;
-    return { ...row, before, label: h("a", { href }, name(row.tenant)), color: colorOf(row, chart?.ofTenants ?? []), totalHref: choice.of && href };
+    const color = colorOf(row, chart?.ofTenants ?? []);
+    return { ...row, rank: at + 1, before, label: h("a", { href }, name(row.tenant)), color, totalHref: choice.of && href };
   });
   const total = grandOf(totals, choice)?.total ?? null;
-  const caption = { ...choice, ...spanOf(buckets), prefix, exact, period: periodLabel(buckets, choice.tz, totals.isCut) };
+  const caption = captionOf(totals, selection);
   return {
     title: isWhole ? "Ranked by tenant" : isRanked ? `Top ${lines.length} tenants` : "Tenants by name",
-    ranking: { subjects: ["tenant"], lines, isRanked: isRanked || isWhole, whole: total, caption },
+    ranking: { lines, isRanked: isRanked || isWhole, whole: total, caption },
     grouping: { by: choice.by.split(","), groups, hasAll, total, measure: measureOf(choice), caption, series: chart?.ofGroups ?? [] },
   };
 }

@@ -1,28 +1,30 @@
-// The usage of all tenants: reads a ranking or a page by name, the grand total and the period before, and says how to
-// save all pages.
+// The usage of all tenants: reads a ranking or a page by name, the grand total and the period before.
 // Invariant: the number of requests has a limit however many tenants there are, and only exact totals are compared.
 
 import { periodBefore } from "./change.js";
-import { csvField, filePart, marksOf } from "./csv.js";
 import { readIds } from "./cut-ids.js";
 import { Failure, read } from "./dom.js";
+import { GROUPS_MAX } from "./groups.js";
 import { unexpired, withSince } from "./horizon.js";
 import { queryOf, spanOf } from "./period.js";
-import { GROUPS_MAX } from "./ranking.js";
 import { addsUp, amountsOf, groupsOf } from "./stacks.js";
 
 /** @typedef {import("./period.js").Choice} Choice */
 /** @typedef {import("./period.js").Span} Span */
-/** @typedef {{tenant: string, total: number | string | null, buckets: (Span & {count?: number, value?: string | null})[]}} Entry */
+/**
+ * @typedef {{tenant: string, total: number | string | null, buckets: (Span & {count?: number, value?: string | null})[],
+ *   groups?: Total["groups"]}} Entry
+ */
 /** @typedef {import("./notices.js").Exactness & {tenants: Entry[], next_cursor?: string}} Page */
 /** @typedef {import("./stacks.js").Amounts & {tenant: string, before: string | null}} Row */
 /** @typedef {import("./notices.js").Exactness & import("./stacks.js").Grouped} Total */
-/** @typedef {Choice & {prefix: string, cursor: string, order: string, top: string, bar: string}} Selection `order` is "name", or empty to rank. */
+/**
+ * @typedef {Choice & {prefix: string, cursor: string, order: string, top: string, bar: string, where: string}} Selection
+ *   `order` is "name", or empty to rank. `where` is the group that was searched for.
+ */
 /** @typedef {Awaited<ReturnType<typeof readSince>>} Totals */
 
-/** The tenants of a page, and of a request of a download: the most that the service gives, then ever fewer. */
-const PAGE_TENANTS = 20;
-const RUN_LIMITS = [1000, 100, 10, 1];
+export const PAGE_TENANTS = 20;
 /** The lengths of a ranking that are offered. With 190 days, the last nears the service's limit of buckets. */
 const TOPS = [PAGE_TENANTS, 100, 500];
 /** The longest ranking that the service gives. */
@@ -37,21 +39,28 @@ export function routeOf(meter) {
   return meter ? `meters/${encodeURIComponent(meter)}` : "usage";
 }
 
+/** @type {(selection: Selection) => {where: string[], prefix: string}} */
+export const filterOf = ({ where, prefix }) => ({ where: where ? [where] : [], prefix });
+
 /** @type {(selection: Selection) => boolean} The service ranks only meters. */
 export const ranks = ({ meter, order }) => Boolean(meter) && !order;
 
 /** @type {(selection: Selection) => URLSearchParams} Without the parameters that differ between the requests. */
-function baseQuery(selection) {
+export function baseQuery(selection) {
   const query = queryOf(selection);
   for (const name of ["meter", "by", "order", "top", "bar"]) query.delete(name);
+  // Groups by these marks have the estimates of open reservations, so the tenants' totals must have them too.
+  if (/(^|,)headcount_(reserved|release_at)(,|$)/.test(selection.by) && !selection.where) {
+    for (const mark of ["true", ""]) query.append("where", `headcount_reserved:${mark}`);
+  }
   return query;
 }
 
 /** @type {(selection: Selection, span: Span) => URLSearchParams} Asks for one bucket. */
-const wholeQuery = (selection, span) => baseQuery({ ...selection, ...span, step: "none" });
+export const wholeQuery = (selection, span) => baseQuery({ ...selection, ...span, step: "none" });
 
 /** @type {(value: number | string | null | undefined) => string | null} */
-const asText = (value) => (value == null ? null : String(value));
+export const asText = (value) => (value == null ? null : String(value));
 
 /** @type {<Value>(reading: Promise<Value>) => Promise<{value?: Value, failure?: Failure}>} For a part that the page can do without. */
 const attempt = (reading) => reading.then((value) => ({ value }), (failure) => {
@@ -164,28 +173,4 @@ export async function findMeters({ prefix }, signal) {
   // The list is a convenience: any name can be typed.
   const meters = (await attempt(listing)).value?.meters ?? [];
   return meters.slice(0, METERS_MAX).map(({ meter, dimensions }) => ({ meter, dimensions: dimensions.slice(0, METERS_MAX) }));
-}
-
-/**
- * The live totals: a row for each tenant, with the columns of `headcount usage --format csv`.
- * @param {Selection} selection
- * @param {Span} span With an end, so that all pages have the same period.
- * @returns {import("./download.js").Listing}
- */
-export function liveTotals(selection, span) {
-  const { meter, measure, of } = selection;
-  const query = wholeQuery({ ...selection, cursor: "" }, span);
-  const labels = [meter, measure].filter(Boolean).map(csvField).join();
-  const isRunning = Date.now() < Date.parse(span.to);
-  return {
-    route: routeOf(meter),
-    query,
-    limits: RUN_LIMITS,
-    head: meter ? `tenant,meter,measure,from,to,value,exact${of && ",of"}` : "tenant,measure,from,to,count,exact",
-    // An amount is a number even with its minus, so it gets no mark.
-    row: (/** @type {Entry} */ { tenant, total, buckets: [{ from, to }] }) => `${csvField(tenant)},${labels},${from},${to},${total ?? ""},true${of && `,${csvField(of)}`}`,
-    name: `${filePart(meter || "usage")}-${span.from.slice(0, 10)}${marksOf(selection).suffix}${isRunning ? "-so-far" : ""}.csv`,
-    command: "headcount usage --format csv",
-    remark: isRunning ? "The period has not ended, so the totals are not final." : "",
-  };
 }

@@ -160,7 +160,7 @@ export function allUsageForm(apply) {
     const choice = common.get(meter.value === TYPED ? typed.value : meter.value);
     const hasDimension = choice.meter === shown.meter || common.dimensionsOf(choice.meter).includes(by.value);
     const grouped = hasDimension && addsUp(choice.measure) ? by.value : "";
-    apply({ ...choice, by: grouped, prefix: prefix.value, order: shown.order, top: "", cursor: "", bar: "" });
+    apply({ ...choice, by: grouped, prefix: prefix.value, order: shown.order, top: "", cursor: "", bar: "", where: "" });
   };
   const fields = { ...common.days, "Time zone": common.zone, Meter: meter, "Its name": typed, Measure: common.measure, "Values of": common.of, "Group by": by, "Tenant prefix": prefix };
   const element = formOf(fields, submit);

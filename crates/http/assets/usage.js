@@ -4,16 +4,17 @@
 import { addressed, pageOf } from "./address.js";
 import { bars, idCounts } from "./bars.js";
 import { busiestMeter } from "./busiest.js";
-import { csvField, filePart, saveCsv } from "./csv.js";
+import { csvField, fileName, saveButton, saveCsv } from "./csv.js";
 import { readIds } from "./cut-ids.js";
 import { Failure, count, figure, h, mayPass, name, read, refill, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
+import { groupRanking } from "./groups.js";
 import { expiredNotice, expiryRemark, unexpired } from "./horizon.js";
 import { pinMeasure } from "./measures.js";
-import { keptNarrowing, narrowedAddress, narrower, narrowingOf, pickedSpan } from "./narrowing.js";
+import { keptNarrowing, narrowedAddress, narrower, narrowingOf, pickedAt, pickedSpan } from "./narrowing.js";
 import { howToSend, warning } from "./notices.js";
-import { UNITS, addressOf, allTime, choiceOf, periodLabel, queryOf, spanOf, withinSpan } from "./period.js";
-import { groupRanking } from "./ranking.js";
+import { loaded } from "./parts.js";
+import { UNITS, addressOf, allTime, choiceOf, periodLabel, queryOf, spanOf } from "./period.js";
 import { REFRESH_MS, markOld } from "./refresh.js";
 import { usageForm } from "./usage-form.js";
 
@@ -28,7 +29,7 @@ import { usageForm } from "./usage-form.js";
 /**
  * @typedef {Exactness & {headline: (Node | string)[], meaning: string, isEmpty: boolean, save: () => void,
  *   legend?: Node | null, buckets?: Span[], content?: import("./bars.js").Content,
- *   grouping?: import("./ranking.js").Grouping, listing?: import("./download.js").Listing,
+ *   grouping?: import("./groups.js").Grouping, listing?: (job: import("./download.js").Job) => import("./download.js").Listing,
  *   source?: import("./readings.js").Source, readings?: typeof import("./readings.js").readings,
  *   explain: () => Promise<HTMLElement[]>}} Report The parts of the page for an answer. `explain` says why it is empty.
  *   `listing` replaces `save` if the answer has only a part of the file.
@@ -48,7 +49,7 @@ function saveIds({ tenant, measure, window, buckets, exact }) {
   const [column, cell] = window ? [",window", `,${window}`] : ["", ""];
   const rows = buckets.map((it) => `${csvField(tenant)},${measure},${it.from},${it.to},${it.count},${exact}${cell}\n`);
   const head = `tenant,measure,from,to,count,exact${column}\n`;
-  saveCsv([head, ...rows], `usage-${filePart(tenant)}-${buckets[0].from.slice(0, 10)}.csv`);
+  saveCsv([head, ...rows], fileName(["usage", tenant], { measure, window, ...spanOf(buckets) }));
 }
 
 /** @type {(usage: Usage, step: string) => string} */
@@ -58,11 +59,6 @@ function meaningOf({ measure, window, buckets }, step) {
   const steps = window === 1 ? `its ${UNITS[step]}` : `the ${count(window)} ${UNITS[step]}s that end with it`;
   return `Each bar counts the ids of ${steps}: ${count(buckets[buckets.length - 1].count)} in the last. The total is that of the range alone.`;
 }
-
-/** @type {(part: string) => () => never} */
-const notLoaded = (part) => () => {
-  throw new Failure(null, `The ${part} could not be loaded`, "Reload the page.");
-};
 
 /** @type {<Answer>(reading: Pick<Reading, "tenant" | "signal">, route: string, query?: URLSearchParams) => Promise<Answer>} */
 const get = ({ tenant, signal }, route, query) => read(`${route}?tenant=${encodeURIComponent(tenant)}${query ? `&${query}` : ""}`, signal);
@@ -93,18 +89,19 @@ async function ofIds(reading, query) {
   /** @type {(asked: URLSearchParams) => Promise<Usage>} */
   const ask = (asked) => get(reading, "tenant/usage", asked);
   const answer = await readIds(ask, query, (usage) => [usage]);
-  const { measure, buckets, tz } = answer;
-  const span = pickedSpan(buckets, reading.narrowing.bar);
-  const lead = span ? await ask(withinSpan(query, span)) : answer;
+  const { measure, buckets, tz, window = 1 } = answer;
+  const step = query.get("step") ?? "";
+  const picked = buckets[pickedAt(buckets, reading.narrowing.bar)];
+  const lead = picked ? { total: picked.count, buckets: [picked] } : answer;
+  const reach = picked && window > 1 ? `${count(window)} ${UNITS[step]}s that end with ` : "";
   return {
-    ...(answer.exact ? lead : answer),
-    buckets,
+    ...answer,
     headline: [
       figure(count(lead.total)),
-      ` ${measure} ${lead.total === 1 ? "id" : "ids"}${lead.exact ? "" : " (not exact)"}`,
-      h("span", { class: "quiet" }, ` · ${periodLabel(lead.buckets, tz)}`),
+      ` ${measure} ${lead.total === 1 ? "id" : "ids"}${answer.exact ? "" : " (not exact)"}`,
+      h("span", { class: "quiet" }, ` · ${reach}${periodLabel(lead.buckets, tz)}`),
     ],
-    meaning: meaningOf(answer, query.get("step") ?? ""),
+    meaning: meaningOf(answer, step),
     // A window may have ids from before the range.
     isEmpty: buckets.every((bucket) => bucket.count === 0),
     content: idCounts(buckets.map((bucket) => bucket.count)),
@@ -115,7 +112,7 @@ async function ofIds(reading, query) {
 
 /** @type {(reading: Reading, query: URLSearchParams) => Promise<Report>} */
 async function ofCohorts(reading, query) {
-  const { reportOf } = await import("./cohorts.js").catch(notLoaded("cohorts"));
+  const { reportOf } = await loaded(import("./cohorts.js"));
   query.delete("measure");
   // A cohort is a whole month or year, and the headline names the longer period.
   query.delete("since");
@@ -126,7 +123,7 @@ async function ofCohorts(reading, query) {
 
 /** @type {(reading: Reading, query: URLSearchParams) => Promise<Report>} */
 async function ofMeter(reading, query) {
-  const { readMeter, readings, whyEmpty } = await import("./meter.js").catch(notLoaded("meters"));
+  const { readMeter, readings, whyEmpty } = await loaded(import("./meter.js"));
   /** @type {import("./meter.js").Ask} */
   const ask = (asked) => get(reading, "tenant/meter", asked);
   const report = await unexpired((since) => readMeter(ask, query, { narrowing: reading.narrowing, since }));
@@ -141,13 +138,12 @@ function remedyOf({ status, detail }, { tenant, choice }) {
 
 /** @param {() => Report | undefined} shown */
 function csvButtons(shown) {
-  const whole = h("button", { class: "plain", onclick: () => shown()?.save() }, "Download CSV");
-  const paged = download("Download CSV", () => {
+  const whole = saveButton("Download CSV", () => shown()?.save());
+  const paged = download("Download CSV", (job) => {
     const listing = shown()?.listing;
     if (!listing) throw new Failure(null, "The period is not known yet");
-    return listing;
+    return listing(job);
   });
-  paged.button.className = "plain";
   const update = () => {
     const report = shown();
     whole.disabled = paged.button.disabled = !report;
@@ -159,12 +155,13 @@ function csvButtons(shown) {
 
 /**
  * The elements that show a report, or why there is none.
+ * @param {import("./address.js").Place} place
  * @param {(narrowing: Narrowing) => void} narrow
  */
-function results(narrow) {
+function results(place, narrow) {
   /** @type {ReturnType<NonNullable<Report["readings"]>> | undefined} */
   let list;
-  const ranking = groupRanking("h3");
+  const ranking = groupRanking("h3", place, (where) => picking.apply({ where }));
   const below = h("div", {}, ranking.element);
   /** @type {Report | undefined} */
   let shown;
@@ -185,12 +182,12 @@ function results(narrow) {
     for (const part of [lead, result]) markOld(part, false);
     result.hidden = false;
     saving.update();
-    ranking.show(report.grouping, narrowing.where);
+    ranking.show(report.grouping);
     refill(problem, warning(report));
     // Plain items have no time, so an empty period of ids leaves the lead to the tenant's count.
     lead.hidden = report.isEmpty && !report.source;
-    const place = lead.hidden ? head : lead;
-    if (total.parentElement !== place) place.prepend(total);
+    const parent = lead.hidden ? head : lead;
+    if (total.parentElement !== parent) parent.prepend(total);
     refill(total, report.headline);
     const isNarrowed = narrowing.where.length > 0 || pickedSpan(report.buckets ?? [], narrowing.bar);
     setText(meaning, `${report.meaning}${isNarrowed ? " The figure at the top has only your selection." : ""}`);
@@ -201,7 +198,7 @@ function results(narrow) {
     [meaning.hidden, chart.element.hidden] = [report.isEmpty, report.isEmpty || !report.content];
     if (report.buckets && report.content) chart.set(report.buckets, step, report.content);
     picking.show(report.buckets ?? [], narrowing);
-    if (!list && report.readings) below.append((list = report.readings()).element);
+    if (!list && report.readings) below.append((list = report.readings(place)).element);
     below.hidden = !report.source;
     const listed = report.source && list?.show(report.source, report.isEmpty);
     refill(empty, report.isEmpty ? await report.explain() : null);
@@ -237,7 +234,7 @@ function results(narrow) {
     list?.stop();
   };
   const isFailed = () => result.hidden && problem.hasChildNodes();
-  return { lead, problem, elements: [problem, result, below], show, fail, expire, isFailed, close: () => [list?.stop(), saving.cancel(), chart.close()] };
+  return { lead, problem, elements: [problem, result, below], show, fail, expire, isFailed, close: () => [expire(), chart.close()] };
 }
 
 /**
@@ -271,7 +268,7 @@ async function findMeters(reading, address, form) {
  */
 export function usage(tenant, first, session) {
   const [place, months] = [addressed(first), new Map()];
-  const view = results((narrowing) => place.go(narrowedAddress(choiceOf(place.current()), narrowing)));
+  const view = results(place, (narrowing) => place.go(narrowedAddress(choiceOf(place.current()), narrowing)));
   /** @type {import("./address.js").Page["load"]} */
   const load = async (address, signal) => {
     await findMeters({ tenant, signal }, address, form);
@@ -296,5 +293,5 @@ export function usage(tenant, first, session) {
     place.go(narrowedAddress(choice, view.isFailed() ? { bar: "", where: [] } : keptNarrowing(place.current(), choice))));
   const element = h("section", { class: "usage" }, h("div", { class: "row" }, h("h2", {}, "Usage"), place.loading), form.element, view.elements);
   place.open({ path: pageOf(tenant), element, problem: view.problem, load, prepare: (address) => [view.expire(), form.set(choiceOf(address))] });
-  return { element, lead: view.lead, reload: () => [months.clear(), place.reload()], close: () => [place.close(), view.close()] };
+  return { element, lead: view.lead, note: place.note, reload: () => [months.clear(), place.reload()], close: () => [place.close(), view.close()] };
 }

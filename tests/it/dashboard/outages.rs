@@ -38,10 +38,12 @@ impl Service {
 
     fn fails_under_a_browser_at(&mut self, url: &str) {
         let mut browser = Browser::start("outage", &[url, &self.keys[0], &self.keys[1]]);
-        browser.expect("stop");
-        self.node.kill();
-        browser.expect("start");
-        self.node.kill_and_restart(&["--listen", &self.address]);
+        for _ in 0..2 {
+            browser.expect("stop");
+            self.node.kill();
+            browser.expect("start");
+            self.node.kill_and_restart(&["--listen", &self.address]);
+        }
         browser.expect("ok");
     }
 }
