@@ -35,6 +35,7 @@ async fn leave_alone(cluster: &mut Cluster, survivor: &str) {
     }
 }
 
+/// After an exchange or a binding is deleted, the broker would confirm a batch that no queue gets.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lone_counter_loses_nothing_without_its_exchange_or_binding() {
     let mut cluster = Cluster::start(Setup::new()).await;

@@ -48,6 +48,8 @@ async fn without_third_counter() -> Cluster {
     cluster
 }
 
+/// A named counter may never start, so the others must count without it. It may also start late
+/// with the items of a lost broker, so the others must not be complete.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_counts_before_its_last_counter_has_started() {
     let mut cluster = without_third_counter().await;

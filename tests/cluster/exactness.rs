@@ -82,6 +82,7 @@ async fn assert_loss_is_reported(cluster: &mut Cluster) {
     assert_ne!(answer.json["exact"], true, "{}", answer.text);
 }
 
+/// Every queue is purged of a coordinator's last batches, so no later sequence shows the hole.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purged_backlog_is_noticed_after_its_coordinator_has_restarted() {
     let mut cluster = with_backlog(1).await;

@@ -1,4 +1,5 @@
-//! Expiry through RabbitMQ, with counters that are down, wiped, restored or new.
+//! Expiry through RabbitMQ, with counters that are down, wiped, restored or new. Snapshots carry
+//! the horizon and the stubs, even before a purge.
 //!
 //! Invariant: every counter gets the horizon and the stubs, and none raises the horizon unasked.
 

@@ -1,4 +1,5 @@
-//! Voids and erasure through RabbitMQ.
+//! Voids and erasure through RabbitMQ. During a move, snapshots carry both, a purge includes the
+//! leaving and the joining replicas, and a new replica is backed up only beside a complete old one.
 //!
 //! Invariant: whichever counter answers exactly, nothing that was taken back returns.
 

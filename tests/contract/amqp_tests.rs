@@ -94,7 +94,8 @@ async fn a_queue_deleted_under_its_counter_is_noticed() {
     assert_eq!(counter.takes(1).await, [appended]);
 }
 
-/// docs/testing/schedules.md, 21.
+/// A coordinator recreates a deleted queue before its counter starts. The counter must not be
+/// complete with a count of 0.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_redeclared_by_a_coordinator_is_reported_as_a_loss() {
     let cluster = Cluster::new();
@@ -129,7 +130,7 @@ async fn a_returned_message_is_republished_after_redeclaring_its_queue() {
     assert_eq!(counter.takes(1).await, [appended]);
 }
 
-/// docs/testing/schedules.md, 24.
+/// The broker is replaced, and a coordinator bootstraps it before any counter connects.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_broker_is_noticed_by_full_and_empty_stores() {
     let cluster = Cluster::new();
@@ -149,8 +150,7 @@ async fn a_replaced_broker_is_noticed_by_full_and_empty_stores() {
         .await;
 }
 
-/// docs/testing/schedules.md, 24, in the other order: the empty counter starts before the full one
-/// has consumed.
+/// The broker is replaced, and the empty counter starts before the full one has consumed.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_counter_detects_a_loss_from_a_peer_with_data() {
     let cluster = Cluster::new();
@@ -325,7 +325,8 @@ async fn a_coordinator_knows_how_long_queues_are() {
     assert!(status.connected && !status.blocked && status.missing.is_empty());
 }
 
-/// docs/testing/schedules.md, 1: the second consumer waits until the first one is gone.
+/// A counter's host dies while its connection holds a delivery, and the counter restarts elsewhere.
+/// The second consumer waits until the first is gone, or a barrier would overtake that delivery.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_has_one_consumer_at_a_time() {
     let cluster = Cluster::new();

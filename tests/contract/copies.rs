@@ -115,8 +115,8 @@ async fn a_counter_that_fell_silent_is_reached_until_it_is_removed() {
     reports(&log, |status| !status.reached.contains(&name("c4"))).await;
 }
 
-/// docs/testing/schedules.md, 27. Nobody has heard of `c4` since the coordinator started, and the
-/// first batch is published only after several looks at the queues.
+/// A partition has moved away from `c4`. Nobody has heard of `c4` since the coordinator started,
+/// and the first batch is published only after several looks at the queues.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_counter_that_others_replaced_gets_every_batch() {
     let cluster = Cluster::new();

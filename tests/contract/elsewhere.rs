@@ -156,8 +156,8 @@ async fn a_counter_joins_while_an_address_is_silent() {
     .await;
 }
 
-/// docs/testing/schedules.md, 26: it asked for the message to learn whether this node of the broker
-/// carries the cluster.
+/// A process takes a counter's generation message, to learn whether this node of the broker carries
+/// the cluster, and is then paused. The counter finds its generation queue empty.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_generation_held_by_a_paused_process_is_no_loss() {
     let cluster = Cluster::new();
@@ -188,7 +188,7 @@ async fn a_generation_held_by_a_paused_process_is_no_loss() {
 }
 
 /// A new counter knows no other one, so that no node has a generation that it could look for. Its
-/// own would make an emptied node look like the cluster (`docs/testing/schedules.md`, 35).
+/// own would make an emptied node look like the cluster, and coordinators would publish there.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_that_hears_nobody_does_not_choose_a_node() {
     let (mut cluster, wiped) = behind_an_imported_node().await;

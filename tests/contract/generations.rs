@@ -368,7 +368,8 @@ async fn a_generation_held_briefly_by_another_client_is_no_loss() {
     assert!(counter.store_status.lock().complete);
 }
 
-/// docs/testing/schedules.md, 25.
+/// Without any generation, a broker node with only imported definitions would look like the
+/// cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_counter_with_the_last_generation_is_not_removed() {
     let cluster = Cluster::new();

@@ -32,7 +32,7 @@ async fn unlock(cluster: &Cluster, holder: &Channel) {
     unlocked.await.expect("unlocked");
 }
 
-/// docs/testing/schedules.md, 18.
+/// If a coordinator recreated the queue of a removed counter, that queue would grow forever.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removed_counter_stays_removed() {
     let cluster = Cluster::new();
@@ -80,8 +80,7 @@ async fn a_removed_counter_stays_removed() {
     assert_eq!(cluster.generations("c2").await, None);
 }
 
-/// docs/testing/schedules.md, 18, while a coordinator has checked the queues and is about to
-/// declare them.
+/// A counter is removed while a coordinator has checked the queues and is about to declare them.
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_removed_while_a_coordinator_declares() {
     let cluster = Cluster::new();

@@ -58,8 +58,7 @@ async fn a_queue_deleted_just_after_a_counter_checked_it_is_a_loss() {
     consumes_as_incomplete(&mut counter).await;
 }
 
-/// docs/testing/schedules.md, 21, in the other order: the coordinator declares the queue again
-/// after the counter has looked for the marker.
+/// A coordinator recreates a deleted queue after the counter has looked for the marker `lost`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_redeclared_just_after_a_counter_checked_it_is_a_loss() {
     let cluster = Cluster::new();
@@ -125,7 +124,8 @@ async fn after_a_loss_a_store_keeps_a_placed_generation_only_once_it_has_started
     assert!(kept.is_some_and(|kept| kept.is_placed), "{kept:?}");
 }
 
-/// docs/testing/schedules.md, 19: a counter that was never complete has consumed all the same.
+/// The only counter's queue is deleted before its first start. The counter consumes while
+/// incomplete, and then loses its disk. It must not take itself for new.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_that_began_with_a_loss_is_told_of_the_next_one() {
     let cluster = Cluster::new();
@@ -142,8 +142,8 @@ async fn a_counter_that_began_with_a_loss_is_told_of_the_next_one() {
     empty.is_told_of_loss("its store is empty").await;
 }
 
-/// docs/testing/schedules.md, 36. The generation queue is deleted, so that it shows as little as
-/// before a first renewal.
+/// A counter consumes before it can renew its generation, and then loses its marker `started` and
+/// its disk. The generation queue is deleted, so that it shows as little as before a first renewal.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_that_has_consumed_gets_no_second_first_start() {
     let cluster = Cluster::new();

@@ -283,32 +283,6 @@ fn assert_test(files: &BTreeMap<String, String>, name: &str) {
     assert!(is_there, "no test is called {name}");
 }
 
-/// The tests and the mutants that each schedule names exist.
-#[test]
-fn each_schedule_names_tests_and_mutants() {
-    let files = files();
-    let lines = files["docs/testing/schedules.md"].lines();
-    let rows = lines.filter(|line| line.starts_with("| ") && line.contains('`'));
-    let mut count = 0;
-    for row in rows {
-        count += 1;
-        let cells: Vec<&str> = row.split(" | ").collect();
-        let &[number, _, tests, mutants] = cells.as_slice() else {
-            panic!("{row}");
-        };
-        assert_eq!(number, format!("| {count}"));
-        let [tests, mutants] = [tests, mutants].map(|cell| cell.split('`').skip(1).step_by(2));
-        for name in tests {
-            assert_test(&files, name);
-        }
-        for name in mutants {
-            let patch = format!("testing/mutants/{name}.patch");
-            assert!(files.contains_key(&patch), "there is no {patch}");
-        }
-    }
-    assert_eq!(count, 41);
-}
-
 /// `cargo xtask mutants --only-check` runs this test.
 #[test]
 fn each_mutant_still_applies() {

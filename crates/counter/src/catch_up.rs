@@ -127,6 +127,8 @@ mod tests {
         }
     }
 
+    /// A batch may reach only some queues: the broker and then the coordinator die, or the batch is
+    /// published before a new counter has a queue.
     #[test]
     fn holes_and_batches_held_by_peers_are_reported_missing() {
         let own = holding(true, &[(1, 1, 3), (1, 5, 6)]);

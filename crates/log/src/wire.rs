@@ -706,8 +706,8 @@ mod tests {
         assert_eq!((batch.tenants(), encode(&batch)), (&[keys][..], bytes));
     }
 
-    /// docs/testing/schedules.md, 16: the barriers of an upgraded counter reach counters that are
-    /// not upgraded yet.
+    /// The barriers of an upgraded counter reach counters that are not upgraded yet, and that would
+    /// halt at a new format.
     #[test]
     fn a_barrier_has_the_first_version() {
         let bytes = encode(&Batch::new(id(1), 0, Vec::new()));

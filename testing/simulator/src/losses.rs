@@ -73,8 +73,8 @@ pub(crate) fn has_batches_of(
 }
 
 /// A coordinator dies when one queue has its first batch. Another one shows the batch, and the only
-/// counter that has it loses its disk. Reads must become exact again without an operator (schedule
-/// 11). The batch has only a duplicate, so no count may change.
+/// counter that has it loses its disk. Reads must become exact again without an operator. The batch
+/// has only a duplicate, so no count may change.
 pub(crate) async fn lose_shown_batch(cluster: &Arc<SimCluster>, name: &str, coordinator: usize) {
     let epoch = Epoch(cluster.world.random());
     let shown =

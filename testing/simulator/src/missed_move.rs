@@ -1,6 +1,5 @@
 //! A coordinator is paused throughout a move, and then acknowledges batches that only the older
-//! counters get (schedule 38). The leaving counter has a full disk, and a remaining counter loses
-//! its disk.
+//! counters get. The leaving counter has a full disk, and a remaining counter loses its disk.
 //!
 //! Invariant: the unread queue keeps the only copy, so no answer may be exact until it is read.
 

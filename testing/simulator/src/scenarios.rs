@@ -1,5 +1,5 @@
-//! Scripted schedules from `docs/testing/schedules.md`. Random seeds reach them rarely, or never if
-//! they destroy the last copy of acknowledged items or precede a counter's first start.
+//! Scripted schedules of faults. Random seeds reach them rarely, or never if they destroy the last
+//! copy of acknowledged items or precede a counter's first start.
 //!
 //! Invariant: steps and answers are checked as in any other run. Where items are lost, no strong
 //! read is exact until an operator has accepted the loss.
@@ -31,37 +31,37 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// A schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Scenario {
-    /// 4: two counters lose their disks while the third one is down
+    /// Two counters lose their disks while the third one is down
     TwoLostDisks,
-    /// 8: every queue loses the same batches
+    /// Every queue loses the same batches
     HoleInAllQueues,
-    /// 39: every queue loses the last batches of coordinators that then crash
+    /// Every queue loses the last batches of coordinators that then crash
     LastBatchesArePurged,
-    /// 19: the only counter loses its queue before its first start, and its disk after it
+    /// The only counter loses its queue before its first start, and its disk after it
     QueueLostBeforeStart,
-    /// 20: a counter that lost its queue consumes before the others start for the first time
+    /// A counter that lost its queue consumes before the others start for the first time
     EarlyConsumer,
-    /// 21: a coordinator declares a deleted queue again before its counter starts
+    /// A coordinator declares a deleted queue again before its counter starts
     QueueDeclaredAgain,
-    /// 24: the broker is replaced, and coordinators declare before any counter connects
+    /// The broker is replaced, and coordinators declare before any counter connects
     BrokerReplaced,
-    /// 29: the broker is restored from definitions while its queues have batches
+    /// The broker is restored from definitions while its queues have batches
     DefinitionsRestored,
-    /// 35: a counter joins while a node of the broker answers alone from imported definitions
+    /// A counter joins while a node of the broker answers alone from imported definitions
     JoinsAtLoneNode,
-    /// 36: the only counter loses its marker `started` and its disk before its first renewal
+    /// The only counter loses its marker `started` and its disk before its first renewal
     UnmarkedBeforeRenewal,
-    /// 37: the history arrives after the other counters have started empty, and its counter crashes
+    /// The history arrives after the other counters have started empty, and its counter crashes
     HistoryComesLate,
-    /// 41: a named counter starts long after the others, of which one restarts meanwhile
+    /// A named counter starts long after the others, of which one restarts meanwhile
     CounterStartsLate,
-    /// 41: the broker and two disks are new, and the counter with the old items starts late
+    /// The broker and two disks are new, and the counter with the old items starts late
     OldCounterStartsLate,
-    /// 28: a counter with a full disk is replaced, and stays until it has read its queue
+    /// A counter with a full disk is replaced, and stays until it has read its queue
     FullCounterStays,
-    /// 38: a coordinator misses a move, and the older counter that stays loses its disk
+    /// A coordinator misses a move, and the older counter that stays loses its disk
     MoveIsMissed,
-    /// 38: a coordinator misses the move from the only counter
+    /// A coordinator misses the move from the only counter
     OnlyMoveIsMissed,
 }
 

@@ -61,7 +61,8 @@ async fn others_hold(cluster: &mut Cluster, full: &str, all: u64) {
     .await;
 }
 
-/// docs/testing/schedules.md, 38.
+/// A coordinator misses a move. The only copy of its batch is in the queue of a full former
+/// replica, because the older replica lost its disk and caught up from the new one.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_unread_queue_of_a_leaving_replica_stays_and_is_waited_for() {
     let Some(disk) = SmallDisk::mount(16) else {

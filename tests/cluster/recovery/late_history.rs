@@ -81,6 +81,8 @@ fn door<'c>(cluster: &'c mut Cluster, name: &str) -> &'c TcpProxy {
     cluster.counter(name).door.as_ref().expect("a proxy")
 }
 
+/// Restored history arrives after the other counters have started empty. They must not answer as
+/// exact without it.
 #[tokio::test(flavor = "multi_thread")]
 async fn empty_counters_wait_for_a_named_one_that_may_hold_the_history() {
     let backup = backup("1").await;

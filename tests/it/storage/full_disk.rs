@@ -1,5 +1,6 @@
 //! A file system without free space: reads continue, posts are rejected and resume automatically.
-//! Backups, erasures and purges lead out.
+//! Backups, erasures and purges lead out. A full target keeps its earlier backup, and a restore
+//! without space removes what it wrote.
 //!
 //! Invariant: nothing of a rejected post counts, not even after a crash. What was acknowledged
 //! stays. A command either works, or is refused with its cause and a remedy.

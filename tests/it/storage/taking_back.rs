@@ -1,4 +1,5 @@
-//! Voids and erased tenants through backups, `repartition`, `verify` and `salvage`.
+//! Voids and erased tenants through backups, `repartition`, `verify` and `salvage`. A backup has
+//! the deletions that were acknowledged before it began, and a restore undoes later ones.
 //!
 //! Invariant: no tool brings an item back without a warning, and each reports the items that count.
 

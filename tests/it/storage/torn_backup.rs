@@ -1,4 +1,5 @@
-//! Erasures and reopenings while `backup` is between its partitions.
+//! Erasures and reopenings while `backup` is between its partitions. The command repeats the
+//! partitions that lack a mark, or that are from before a reopening.
 //!
 //! Invariant: each tenant of a backup is whole or erased.
 

@@ -219,6 +219,8 @@ mod tests {
         page
     }
 
+    /// The short page of a lagging counter must not truncate the page of the counter that covers
+    /// the read.
     #[test]
     fn an_exact_page_is_the_winner_s_alone() {
         let behind = not_covering(page(&[("a", 1)], true));

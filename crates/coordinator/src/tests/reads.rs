@@ -15,6 +15,7 @@ async fn reads_are_exact_only_after_the_start_read() {
     assert_eq!(world.count(Consistency::Session).await, Ok((0, true)));
 }
 
+/// A coordinator restarts, and a lagging counter could answer its first read.
 #[tokio::test]
 async fn the_startup_read_sets_the_floor_from_a_majority() {
     let world = World::new(3);
@@ -131,6 +132,8 @@ async fn exact_reads_never_go_backwards() {
     assert_eq!(world.count(Consistency::Session).await, Ok((1, true)));
 }
 
+/// One counter is not enough: if its queue was purged of an epoch's last batch, no later sequence
+/// shows the hole, and a barrier passes.
 #[tokio::test]
 async fn strong_reads_include_what_others_acknowledged_and_need_a_majority() {
     let world = World::new(3);
@@ -417,7 +420,8 @@ async fn a_majority_must_also_hold_in_each_other_coordinators_list() {
     assert_eq!(world.count(Consistency::Strong).await, Ok((0, true)));
 }
 
-/// docs/testing/schedules.md, 40: the unheard coordinator does not know of the new counter.
+/// The link between two broker nodes breaks, so a coordinator hears only itself. The unheard
+/// coordinator does not know of the new counter.
 #[tokio::test(start_paused = true)]
 async fn an_unnamed_counter_ends_no_round_while_another_coordinator_may_be_unheard() {
     let world = World::new(1);
@@ -433,7 +437,7 @@ async fn an_unnamed_counter_ends_no_round_while_another_coordinator_may_be_unhea
     assert_eq!(world.count(Consistency::Session).await, Ok((0, false)));
 }
 
-/// docs/testing/schedules.md, 38: only the older counters may have got a batch.
+/// A coordinator misses a move, so only the older counters may have got its batch.
 #[tokio::test]
 async fn a_strong_read_needs_a_counter_from_before_the_move() {
     let world = World::named(&["m-p0-1", "n-p0-2", "b-p0"], 3);

@@ -143,6 +143,8 @@ async fn shown_and_lost() -> World {
     world
 }
 
+/// An unacknowledged batch reached only one counter, which shows it to a reader and then loses its
+/// disk.
 #[tokio::test]
 async fn a_shown_but_unacknowledged_batch_is_not_awaited_once_lost() {
     let world = shown_and_lost().await;

@@ -351,8 +351,8 @@ mod tests {
         assert!(store.reader().committed().position().is_empty());
     }
 
-    /// docs/testing/schedules.md, 15: the clone lags, so its sequence is no longer the last one
-    /// applied.
+    /// A cloned coordinator continues the same epoch with other items. The clone lags, so its
+    /// sequence is no longer the last one applied.
     #[test]
     fn a_clone_that_is_behind_counts_and_raises_the_alarm() {
         let mut store = store();

@@ -295,6 +295,8 @@ mod tests {
         }
     }
 
+    /// A counter that is read while it ingests a snapshot must not show two counts for one
+    /// position.
     #[tokio::test]
     async fn the_keys_of_a_snapshot_count_only_once_it_is_finished() {
         let world = World::start();
@@ -331,8 +333,8 @@ mod tests {
         assert_eq!(world.state().await, (0, true), "by the next round");
     }
 
-    /// docs/testing/schedules.md, 22: a batch from before the barrier may still wait in the queue
-    /// of the counter that ingests.
+    /// A counter ingests the snapshot of a peer that has passed a barrier. A batch from before the
+    /// barrier may still wait in the ingesting counter's own queue.
     #[tokio::test]
     async fn a_snapshot_does_not_mark_barriers_as_passed() {
         let peer = World::start();

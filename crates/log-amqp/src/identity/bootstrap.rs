@@ -95,7 +95,7 @@ pub(crate) async fn mark_started(
     broker.mark(&Marker::Started(counter.clone())).await?;
     if is_founding {
         // Otherwise an empty store would trust the stale `founding` marker if `started` were
-        // deleted before the first renewal (docs/testing/schedules.md, 36).
+        // deleted before the first renewal.
         broker.unmark(&Marker::Founding(counter.clone())).await?;
     }
     Ok(())
@@ -293,7 +293,8 @@ mod tests {
         assert_eq!(declaration(true, &facts), expected);
     }
 
-    /// docs/testing/schedules.md, 18: `remove-counter`, then a coordinator reconnects.
+    /// A coordinator reconnects after `remove-counter`. If it recreated the removed counter's
+    /// queue, that queue would grow forever.
     #[test]
     fn a_removed_counter_is_never_declared_again() {
         let named = [

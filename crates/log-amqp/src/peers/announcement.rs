@@ -543,7 +543,8 @@ mod tests {
         assert!(!is_unnamed(&passing_by, &counter, start + LIVENESS_TIMEOUT));
     }
 
-    /// docs/testing/schedules.md, 27.
+    /// A partition moves away from its only complete counter. That counter must not turn incomplete
+    /// because coordinators no longer name it.
     #[test]
     fn a_counter_that_others_replace_stays_known_to_coordinators() {
         let start = Instant::now();

@@ -240,8 +240,8 @@ mod tests {
         }
     }
 
-    /// docs/testing/schedules.md, 17: a batch over a limit closes the channel, and "the same batch
-    /// again" would be repeated forever.
+    /// A batch over the broker's size limit closes the channel, and would be published again
+    /// forever.
     #[test]
     fn a_permanent_refusal_ends_the_epoch() {
         assert!(matches!(step(&failed(406)), NextStep::Refused(_)));

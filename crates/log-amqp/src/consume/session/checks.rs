@@ -19,8 +19,8 @@ use headcount_replication::{BatchId, CounterName, KeptGeneration};
 
 impl ConsumerSession {
     /// Checks whether the connected broker node carries the cluster. Finding no generation on any
-    /// broker node is inconclusive until a coordinator has announced which counters exist
-    /// (`docs/testing/schedules.md`, 35).
+    /// broker node is inconclusive until a coordinator has announced which counters exist.
+    /// Otherwise a new counter could place its generation at a broker node that answers alone.
     ///
     /// # Errors
     /// When another node carries the cluster, or may carry it.

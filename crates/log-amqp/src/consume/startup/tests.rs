@@ -96,7 +96,8 @@ fn a_restart_just_goes_on() {
     );
 }
 
-/// docs/testing/schedules.md, 3: one counter alone must not wait for a peer.
+/// The only counter of a cluster must not wait forever for a peer before it calls its empty store
+/// complete.
 #[test]
 fn a_founding_counter_begins_but_listens_first() {
     assert_eq!(decide(&name(), FOUNDED, EMPTY, None), StartupStep::Listen);
@@ -147,7 +148,8 @@ fn an_empty_store_waits_for_the_one_that_was_restored() {
     assert!(loses(&alone(replaced, empty)));
 }
 
-/// docs/testing/schedules.md, 4: a counter that lost its disk must not serve zeros.
+/// Two counters lose their disks while the third is down. They must not take the cluster for new,
+/// and serve zeros.
 #[test]
 fn an_empty_store_that_had_started_is_a_loss() {
     assert!(loses(&alone(RUNNING, EMPTY)));
@@ -162,7 +164,7 @@ fn an_empty_store_that_had_started_is_a_loss() {
     );
 }
 
-/// docs/testing/schedules.md, 19: the queue is deleted before the first start.
+/// The counter's queue is deleted before its first start.
 #[test]
 fn a_founding_counter_without_its_queue_has_lost() {
     let deleted = StartupFacts {
@@ -172,7 +174,8 @@ fn a_founding_counter_without_its_queue_has_lost() {
     assert!(loses(&alone(deleted, EMPTY)));
 }
 
-/// docs/testing/schedules.md, 20: only a position without its own `started` marker disqualifies.
+/// One counter consumes before its peers first start, so nothing is lost. Only a position without
+/// its own `started` marker disqualifies.
 #[test]
 fn a_peer_that_has_started_does_not_disqualify() {
     let started = Announcement {
@@ -205,8 +208,7 @@ fn a_peer_that_has_started_does_not_disqualify() {
     );
 }
 
-/// docs/testing/schedules.md, 21: a coordinator declared the queue again before the counter saw
-/// that it was missing.
+/// A coordinator declared the queue again before the counter saw that it was missing.
 #[test]
 fn the_lost_marker_reveals_a_redeclared_queue() {
     for facts in [FOUNDED, RUNNING] {
@@ -243,7 +245,7 @@ fn a_queue_or_a_consumer_that_is_gone_is_a_loss() {
     }
 }
 
-/// docs/testing/schedules.md, 24: the broker is replaced, and coordinators declare first.
+/// The broker is replaced, and a coordinator bootstraps it before any counter connects.
 #[test]
 fn a_position_without_the_started_marker_means_another_broker() {
     assert!(loses_to_a_younger_broker(&alone(FOUNDED, WHOLE)));
@@ -267,7 +269,7 @@ fn a_newcomer_is_not_whole() {
     assert!(loses(&alone(unknown, EMPTY)));
 }
 
-/// docs/testing/schedules.md, 18.
+/// A counter starts under a name that was removed.
 #[test]
 fn a_removed_counter_stops() {
     for facts in [FOUNDED, RUNNING] {

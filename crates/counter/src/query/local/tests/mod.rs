@@ -128,6 +128,8 @@ async fn an_incomplete_counter_covers_nothing() {
     );
 }
 
+/// A commit may come between taking an answer's coverage and looking up its item. A later exact
+/// answer could then lack an item that this answer has shown.
 #[tokio::test]
 async fn a_membership_answer_and_its_coverage_share_one_commit() {
     let (_log, counter) = start(true);

@@ -24,8 +24,8 @@ async fn purged_batches_are_fetched_even_without_later_batches() {
     world.wait(1, 2).await;
 }
 
-/// docs/testing/schedules.md, 5: the complete counter must apply the newcomers' barriers while it
-/// is still missing their batches.
+/// All counters catch up at once, and each waits for another to apply its barrier. The complete
+/// counter must apply the newcomers' barriers while it is still missing their batches.
 #[tokio::test]
 async fn counters_keep_consuming_during_concurrent_catch_up() {
     let world = World::new(&[true, false, false]);
@@ -37,7 +37,8 @@ async fn counters_keep_consuming_during_concurrent_catch_up() {
     }
 }
 
-/// docs/testing/schedules.md, 6: nothing was ever posted, so no later batch reveals the loss.
+/// A joining counter's barrier is purged. Nothing was ever posted, so no later batch reveals the
+/// loss, and the counter would wait forever.
 #[tokio::test]
 async fn a_barrier_that_was_purged_is_sent_again() {
     for (purged, whose) in [(0, "the peer's"), (1, "its own")] {
@@ -55,7 +56,8 @@ async fn a_barrier_that_was_purged_is_sent_again() {
     }
 }
 
-/// docs/testing/schedules.md, 8.
+/// Every queue loses the same batch. If the counters stopped at the hole, their queues would fill
+/// the broker's disk.
 #[tokio::test]
 async fn a_batch_that_all_queues_lost_stops_nobody_and_can_be_accepted() {
     let world = World::new(&[true, true]);
@@ -76,7 +78,8 @@ async fn a_batch_that_all_queues_lost_stops_nobody_and_can_be_accepted() {
     }
 }
 
-/// docs/testing/schedules.md, 9: the queue of each counter still has what the other one lacks.
+/// Two counters each have a hole, and the queue of each still has what the other one lacks. If both
+/// stopped consuming, neither hole could be filled.
 #[tokio::test]
 async fn two_counters_missing_different_batches_repair_each_other() {
     let world = World::new(&[true, true]);
