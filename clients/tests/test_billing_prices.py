@@ -3,7 +3,6 @@
 Invariant: a period's lines add up to the price of its final readings, or the program says why not.
 """
 
-import json
 import random
 import re
 from collections import Counter, defaultdict
@@ -13,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from harness import ROOT, Service, run
+from harness import Service
 from test_billing import EXAMPLE, Shop, amounts
 
 TIERS = '[(0, "0"), (1000, "0.01")]'
@@ -69,7 +68,7 @@ def test_a_period_keeps_its_group_by_and_inherits_none(shop: Shop) -> None:
     shop.close("2025-03-01")
     lines = shop.bill("2025-04-01", ROW)
     assert usage_costs(lines) == {"2025-01-01": 1, "2025-02-01": 17, "2025-03-01": 17}
-    assert "dimensions" not in lines[-1] and "was issued as" not in shop.errors
+    assert "dimensions" not in lines[-1]
     (shop.home / "books/tenant-acme/issued.json").unlink()
     assert shop.bill("2025-04-01", ROW) == lines
     shop.edit("books/tenant-acme/pricing.json", '["region"]', '"region"')
@@ -164,13 +163,9 @@ def test_tiers_that_could_be_upper_bounds_are_refused(shop: Shop) -> None:
     assert amounts(shop.bill("2025-02-01", ROW), "tokens", "quantity") == ["1001 0.02"] and shop.errors == ""
 
 
-def test_a_fee_is_printed_as_a_number_unless_it_was_issued_otherwise(shop: Shop) -> None:
+def test_a_fee_is_printed_as_a_number(shop: Shop) -> None:
     set_prices(shop, own='" 1_000.00", {}')
     assert amounts(shop.bill("2025-02-01", ROW), "fee", "period") == ["2025-01-01 1000.00"]
-    # 0.8 printed the fee's text, and had no pricing.json.
-    shop.edit("books/tenant-acme/issued.json", "1000.00", " 1_000.00")
-    (shop.home / "books/tenant-acme/pricing.json").unlink()
-    assert [line["amount"] for line in shop.bill("2025-03-01", ROW)] == [" 1_000.00", "1000.00"]
 
 
 def test_a_negative_sum_is_reported_until_it_is_corrected(shop: Shop) -> None:
@@ -195,51 +190,6 @@ def test_the_error_of_a_corrected_unpriced_reading_names_the_way_out(shop: Shop)
     assert "model='lrage'; add one to prices.py, even if you have since corrected" in shop.errors
     shop.edit("prices.py", '"small":', '"lrage": [(0, "1")], "small":')
     assert usage_costs(shop.bill("2025-03-01", row)) == Counter({"2025-01-01": 30})
-
-
-def test_lines_that_0_8_issued_stay_and_the_wrong_ones_are_reported(shop: Shop) -> None:
-    """The archive has the books, prices and output of 0.8 on 2025-03-01. `emptied` had GROUP_BY only in January."""
-    run("tar", "-xzf", ROOT / "clients/tests/releases/billing-0.8.tar.gz", **shop.options)
-    run("headcount", "load", "--readings", "readings.ndjson", **shop.options)
-    content = (shop.home / "plans.csv").read_bytes()
-    issued = [json.loads(line) for line in (shop.home / "lines.ndjson").read_text().splitlines()]
-
-    def reported() -> dict[str, str]:
-        return dict(re.findall(r"warning: (\S+) was issued as \S+, but should be (\S+);", shop.errors))
-
-    # An edit of the past is no fault of 0.8.
-    shop.edit("prices.py", '"0.002"', '"0.003"')
-    lines = shop.bill("2025-03-01", content=content, status=1)
-    assert lines == [line for line in issued if line["tenant"] in ["emptied", "regions"]]
-    assert "10.00 becomes 15.00" in shop.errors and "not billed: float, bounds, right" in shop.errors
-    shop.edit("prices.py", '"0.003"', '"0.002"')
-    shop.edit("prices.py", "(19.99)", '("19.99")')
-    shop.edit("prices.py", "0.015", '"0.015"')
-    shop.edit("prices.py", '(1000, "0.02"), (float("inf"), "0.01")', '(0, "0.02"), (1000, "0.01")')
-    assert shop.bill("2025-03-01", content=content) == issued
-    wrong = {
-        "emptied/2025-03-01/tokens/2025-02-01/region=eu": "8.00",
-        "emptied/2025-03-01/tokens/2025-02-01/region=us": "9.00",
-        "regions/2025-02-01/tokens/2025-01-01/model=small&region=eu": "8.00",
-        "regions/2025-02-01/tokens/2025-01-01/model=small&region=us": "9.00",
-        "float/2025-02-01/fee/2025-01-01": "19.99",
-        "float/2025-02-01/tokens/2025-01-01": "15.02",
-        "bounds/2025-02-01/tokens/2025-01-01": "20.01",
-    }
-    assert reported() == wrong and shop.errors.count("if GROUP_BY had 'region'") == 2
-
-    shop.post("2025-01-11", 50, "regions", model="small", region="eu")
-    shop.post("2025-01-11", 150, "emptied", region="eu")
-    lines = shop.bill("2025-04-01", content=content)
-    assert [line for line in lines if line["invoice"] <= "2025-03-01"] == issued and reported() == wrong
-    assert [line["amount"] for line in lines if line["item"] == "tokens" and line not in issued] == ["0.50", "0.50"]
-
-    # Both remedies end the warnings, and a reported line is not open to further edits.
-    shop.edit("books/tenant-emptied/pricing.json", '02-01T00:00:00Z": []', '02-01T00:00:00Z": ["region"]')
-    (shop.home / "books/tenant-regions/issued.json").unlink()
-    shop.edit("prices.py", '(0, "0.02"), (1000', '(0, "0.02"), (500')
-    shop.bill("2025-04-01", content=content, status=1)
-    assert {key.split("/")[0] for key in reported()} == {"float"} and "not billed: bounds\n" in shop.errors
 
 
 def random_price(rng: random.Random, dimensions: list[str], scale: int) -> Any:

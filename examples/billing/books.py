@@ -5,7 +5,6 @@ import json
 import os
 import re
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass
 from datetime import date, datetime, timedelta, tzinfo
 from pathlib import Path
 from subprocess import CompletedProcess
@@ -20,15 +19,6 @@ from service import is_sent, run, timestamp, used_meter
 from subscriptions import Subscription
 
 UNPRICED_REMEDY = "To bill such a meter, add it to the customer's plan in prices.py; otherwise add it to FREE_METERS"
-
-
-@dataclass(frozen=True)
-class Pricing:
-    """pricing.json, which outlasts a deletion of issued.json."""
-
-    group_by: GroupBy
-    # The right amount of each line that an earlier release issued wrongly, by key.
-    due: dict[str, str]
 
 
 def billed_tenants(root: Path) -> set[str]:
@@ -100,6 +90,7 @@ class Books:
         self.tenant = tenant
         self.folder = root / f"tenant-{quote(tenant, safe='')}"
         self.issued = self.folder / "issued.json"
+        # The GROUP_BY of each period, which outlasts a deletion of issued.json.
         self.pricing = self.folder / "pricing.json"
         # Exists if the operator has confirmed that a similar name is another customer.
         self.separate = self.folder / "separate"
@@ -137,15 +128,15 @@ class Books:
             raise ValueError(f"{self.issued} is damaged ({error}); restore or delete it") from None
         return issued
 
-    def read_pricing(self) -> Pricing:
+    def read_group_by(self) -> GroupBy:
         try:
-            pricing = Pricing(**json.loads(self.pricing.read_bytes())) if self.pricing.exists() else Pricing({}, {})
-            lists = [*pricing.group_by.values(), list(pricing.due.values())]
-            if not all(isinstance(texts, list) and all(isinstance(text, str) for text in texts) for texts in lists):
-                raise ValueError("expected lists of dimensions, and amounts as text")
-        except (AttributeError, TypeError, ValueError) as error:
+            recorded: GroupBy = json.loads(self.pricing.read_bytes())["group_by"] if self.pricing.exists() else {}
+            for names in recorded.values():
+                if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
+                    raise ValueError("expected lists of dimensions")
+        except (AttributeError, KeyError, TypeError, ValueError) as error:
             raise ValueError(f"{self.pricing} is damaged ({error}); restore it from a backup") from None
-        return pricing
+        return recorded
 
     def billed(self, closings: list[Closing]) -> Billed:
         fees = [line for lines in self.read_issued().values() for line in lines if line["item"] == "fee"]
@@ -207,7 +198,7 @@ class Books:
         rows = (json.loads(line) for line in done.stdout.split("\n") if line)
         return next((row["meter"] for row in rows if row["adjustment"] and row["value"] != "0"), None)
 
-    def issue(self, invoices: Invoices, pricing: Pricing) -> None:
+    def issue(self, invoices: Invoices, groups: GroupBy) -> None:
         """Records the invoices, unless they contradict the recorded ones."""
         issued = self.read_issued()
         if changed := changes(issued, invoices):
@@ -216,8 +207,8 @@ class Books:
                 f"{max(issued)[:10]} or later; or delete {self.issued} to accept these differences:"
             )
             raise ValueError("\n  ".join([message, *changed]))
-        # An issued period without its pricing counts as the work of an earlier release, so the pricing goes first.
-        if pricing != self.read_pricing():
-            write_json(self.pricing, asdict(pricing))
+        # The groups go first, so that no crash leaves an issued period without them.
+        if groups != self.read_group_by():
+            write_json(self.pricing, {"group_by": groups})
         if invoices != issued:
             write_json(self.issued, invoices)

@@ -45,11 +45,8 @@ class Charge:
     key_period: str
     quantity: Decimal
     amount: Decimal
-    plan: Plan
-    # A fee has no dimensions, tiers or row of totals.ndjson.
+    # A fee has no dimensions.
     dimensions: dict[str, str] = field(default_factory=dict)
-    tiers: Tiers = field(default_factory=list)
-    row: Optional[dict[str, Any]] = None
 
 
 @dataclass(frozen=True)
@@ -64,8 +61,6 @@ class Pool:
 @dataclass(frozen=True)
 class Priced:
     invoices: Invoices
-    # The charge of each line, by key.
-    charges: dict[str, Charge]
     totals: dict[Pool, Decimal]
 
 
@@ -82,7 +77,7 @@ def fees(closing: Closing, months: list[Month]) -> Iterator[Charge]:
         # The first fee's key depends only on the closing, so a corrected start date cannot bill the fee again.
         key_period = closing.start if number == 0 else start
         # A price list may have the fee as text, or as another kind of number.
-        yield Charge("fee", start, key_period, Decimal(1), Decimal(str(month.plan.monthly_fee)), month.plan)
+        yield Charge("fee", start, key_period, Decimal(1), Decimal(str(month.plan.monthly_fee)))
 
 
 def plans_until(months: list[Month], start: str) -> list[Plan]:
@@ -122,7 +117,7 @@ def usage(closing: Closing, months: list[Month], group_by: GroupBy, totals: dict
             narrowed = replace(plan, tiers={meter: tiers})
             amount = narrowed.price(meter, total) - narrowed.price(meter, total - value)
             dimensions = {name: text for name, text in row["dimensions"].items() if text is not None}
-            yield Charge(meter, period, period, value, amount, plan, dimensions, tiers, row)
+            yield Charge(meter, period, period, value, amount, dimensions)
         # The books go on closing a former plan's meters, which the customer no longer pays for.
         elif meter != PLACEHOLDER_METER and not any(meter in former.tiers for former in former_plans):
             raise ValueError(f"the plan of {period[:10]} has no price for {meter}; {NO_PRICE_REMEDY}")
@@ -165,11 +160,12 @@ def closed_months(history: list[Subscription], closings: list[Closing], billed: 
 
 
 def make_invoices(tenant: str, months: list[Month], closings: list[Closing], group_by: GroupBy) -> Priced:
-    priced = Priced({closing.end: [] for closing in closings}, {}, {})
+    priced = Priced({closing.end: [] for closing in closings}, {})
+    keys: set[str] = set()
     for closing in closings:
         for charge in [*fees(closing, months), *usage(closing, months, group_by, priced.totals)]:
             line: Line = {
-                "key": unique_key(tenant, closing, charge, priced.charges),
+                "key": unique_key(tenant, closing, charge, keys),
                 "tenant": tenant,
                 "invoice": closing.end[:10],
                 "item": charge.item,
@@ -179,7 +175,7 @@ def make_invoices(tenant: str, months: list[Month], closings: list[Closing], gro
             }
             if charge.dimensions:
                 line["dimensions"] = charge.dimensions
-            priced.charges[line["key"]] = charge
+            keys.add(line["key"])
             priced.invoices[closing.end].append(line)
     return priced
 

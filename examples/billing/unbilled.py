@@ -34,7 +34,7 @@ def unsubscribed(root: Path, listed: Container[str], today: date) -> Iterator[tu
 
 def check_manual_closings(books: Books, history: list[Subscription], closings: list[Closing]) -> None:
     """A manual closing inherits the meters of the former plan. Until it is priced, it can still be deleted."""
-    priced = books.read_pricing().group_by
+    priced = books.read_group_by()
     # Without a record, an earlier release may have printed the lines of any closing.
     if not priced:
         return
