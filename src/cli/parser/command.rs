@@ -198,7 +198,8 @@ Counts by week, for a spreadsheet:
     /// List the readings behind a total, for one tenant or all.
     ///
     /// Tenants are ordered by name, and their readings by time. Voided readings and values replaced
-    /// by a correction are omitted, so the list adds up to the sums of `headcount usage --meter`.
+    /// by a correction are omitted. The estimates of open reservations are listed; --where
+    /// headcount_reserved: leaves them out, so that the list adds up to `headcount usage --meter`.
     ///
     /// The list is read page by page, so it is not a snapshot: later pages may include newer posts.
     /// The exit status is 0 only if the output is complete and meets --consistency.
@@ -220,8 +221,8 @@ Copy all readings to another service:
     /// and no closing is ever rewritten. Repeating the --to of an earlier closing prints that
     /// closing again.
     ///
-    /// The API key needs the read scope for all tenants that the folder covers: a new tenant that
-    /// the key cannot see goes unbilled. Do not bill a tenant's meter and period in two folders.
+    /// The API key needs the read scope for all tenants that the folder covers, or the closing is
+    /// refused. Do not bill a tenant's meter and period in two folders.
     ///
     /// The command fails if the service has lost readings that were already billed, for example
     /// after a restore. Post them again, or use --refund-missing.
