@@ -4,7 +4,7 @@
 set -eu
 name=$1; shift
 text=$(mktemp); trap 'rm "$text"' EXIT
-headcount readings --consistency strong --format ndjson > "$text"
+headcount readings --format ndjson > "$text"
 for folder; do find "$folder/" -type f -exec gzip -dcf {} + >> "$text"; done
 in_json=$(printf %s "$name" | sed 's/[\\"]/\\&/g')
 if grep -aiF -e "$name" -e "$in_json" "$text"; then exit 1; fi
