@@ -481,7 +481,7 @@ def test_the_retention_recipe_deletes_the_names_of_final_months(shop):
         shop.post(f"2025-0{month}-10", 2000, tenant, user=f"{user}@example.com")
     issued = shop.bill("2025-03-01", *rows, final_before="2025-02-01")
     assert names() == {b"ann", b"bob", b"cy"}
-    recipe = re.search(r"## Retention.*?books(.*?)\\", (EXAMPLE / "README.md").read_text(), re.S)[1].split()
+    recipe = re.search(r"## Expiring.*?books(.*?)\\", (EXAMPLE / "README.md").read_text(), re.S)[1].split()
     shop.bill("2025-03-01", rows[0], final_before="2025-02-01", flags=recipe)
     assert names() == {b"bob"}
     shop.expire("2025-01-20")
