@@ -116,7 +116,7 @@ async fn a_counter_with_a_full_disk_requeues_batches_and_resumes_by_itself() {
     cluster.stop_and_verify(1, posted);
 }
 
-/// The procedure of docs/operating/repairs.md.
+/// The procedure of docs/cluster/repairs.md.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_counter_starts_over_from_a_peer_that_has_erased() {
     let Some(disk) = SmallDisk::mount(16) else {

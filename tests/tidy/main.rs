@@ -252,7 +252,7 @@ fn each_line_of_the_threat_model_names_a_test() {
         .split_once("\n## Who is trusted with what\n")
         .expect("the threat model");
     let (tables, limits) = model
-        .split_once("## How nodes know each other")
+        .split_once("## Known weaknesses")
         .expect("two parts");
     let rows = tables
         .lines()

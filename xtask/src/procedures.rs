@@ -24,7 +24,7 @@ const PROCEDURES: [(&str, &str, &str); 14] = [
         "operations::rolling::a_rolling_restart_behind_a_balancer_fails_no_request",
     ),
     (
-        "operating/security.md#the-clusters-secret",
+        "cluster/security.md#the-clusters-secret",
         "change the cluster's secret and the broker's password",
         "operations::procedures::the_secret_and_the_password_change_while_clients_post",
     ),
@@ -39,12 +39,12 @@ const PROCEDURES: [(&str, &str, &str); 14] = [
         "operations::procedures::a_restored_counter_continues_with_a_broker_that_kept_its_data",
     ),
     (
-        "operating/repairs.md#move-to-another-broker",
+        "cluster/repairs.md#move-to-another-broker",
         "move to another broker",
         "operations::runbooks::a_move_to_another_broker_keeps_every_post",
     ),
     (
-        "operating/repairs.md#replacing-the-broker",
+        "cluster/repairs.md#replacing-the-broker",
         "replace RabbitMQ by an empty one",
         "recovery::restore::a_replaced_broker_is_not_taken_for_the_old_one",
     ),
@@ -59,22 +59,22 @@ const PROCEDURES: [(&str, &str, &str); 14] = [
         "recovery::healing::a_fourth_counter_joins_under_load",
     ),
     (
-        "operating/repairs.md#a-counter-will-not-come-back",
+        "cluster/repairs.md#a-counter-will-not-come-back",
         "remove a counter",
         "recovery::healing::a_removed_counter_stays_removed",
     ),
     (
-        "operating/repairs.md#a-counter-lost-its-disk",
+        "cluster/repairs.md#a-counter-lost-its-disk",
         "replace the disk of a counter; lose a queue",
         "recovery::healing::a_lost_disk_a_purged_and_a_deleted_queue_are_healed",
     ),
     (
-        "operating/repairs.md#all-counters-lost-their-disks",
+        "cluster/repairs.md#all-counters-lost-their-disks",
         "accept the loss of all disks",
         "recovery::healing::all_disks_lost_is_reported_and_not_served_as_zero",
     ),
     (
-        "operating/repairs.md#a-counter-cannot-decode-a-batch",
+        "cluster/repairs.md#a-counter-cannot-decode-a-batch",
         "skip a batch that cannot be decoded",
         "operations::operator::a_counter_that_cannot_read_a_batch_stalls_until_it_is_skipped",
     ),

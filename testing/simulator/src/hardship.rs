@@ -63,7 +63,7 @@ pub(crate) enum Hardship {
     NetworkIsSlow,
     /// A new counter starts before all coordinators list it.
     CounterJoins,
-    /// A counter is removed for good, as `docs/operating/repairs.md` says.
+    /// A counter is removed for good, as `docs/cluster/repairs.md` says.
     CounterIsRemoved,
     /// A partition moves to a new counter, and the old counter retires.
     CounterIsReplaced,

@@ -111,7 +111,7 @@ async fn accept(cluster: &SimCluster, coordinator: usize) -> bool {
 }
 
 /// Deletes the founding lock and the counters' generation locks, if a lost broker node has orphaned
-/// them (docs/operating/repairs.md). The spend lock must recover without an operator.
+/// them (docs/cluster/repairs.md). The spend lock must recover without an operator.
 pub(crate) fn delete_orphaned_locks(cluster: &SimCluster) {
     let counters = cluster.names_with_former().into_iter();
     let locks = counters.map(|name| format!("headcount.generation-lock.{name}"));

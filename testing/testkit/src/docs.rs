@@ -22,7 +22,9 @@ pub fn commands(heading: &str) -> Vec<String> {
 pub fn blocks(heading: &str, language: &str) -> Vec<String> {
     let pages = [
         "docs/cluster/proxies.md",
+        "docs/cluster/repairs.md",
         "docs/cluster/restoring.md",
+        "docs/cluster/security.md",
         "docs/operating/production.md",
         "docs/operating/security.md",
         "docs/operating/backup.md",

@@ -1,4 +1,4 @@
-//! The procedures of docs/operating/security.md and docs/cluster/restoring.md, done by their own
+//! The procedures of docs/cluster/security.md and docs/cluster/restoring.md, done by their own
 //! commands while clients post.
 //!
 //! Invariant: nothing is lost or doubled, and clients see no other failures than the text tells.

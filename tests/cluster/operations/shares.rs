@@ -1,4 +1,4 @@
-//! The procedures of docs/cluster/restoring.md and docs/operating/repairs.md in a cluster in which
+//! The procedures of docs/cluster/restoring.md and docs/cluster/repairs.md in a cluster in which
 //! no counter holds every partition.
 //!
 //! Invariant: after each, the bill is exact and `status` is content. A loss is accepted only where

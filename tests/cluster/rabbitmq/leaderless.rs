@@ -1,7 +1,7 @@
 //! Quorum queues whose declaration timed out inside an overloaded broker. RabbitMQ keeps such a
 //! queue, and never elects its leader (rabbitmq/rabbitmq-server#13828).
 //!
-//! Invariant: the remedy is that of docs/operating/repairs.md. The interrupted queue is the first
+//! Invariant: the remedy is that of docs/cluster/repairs.md. The interrupted queue is the first
 //! that is declared, a generation queue.
 
 use crate::broker::Broker;

@@ -84,7 +84,7 @@ impl QueuePlacement {
         (self.quorum && !self.members.is_empty() && !self.has_majority()).then(|| {
             format!(
                 "{} of {} members of {} answer, which is no majority: no spend is decided. Start \
-                 {} again. If the disk is lost, delete the queue as docs/operating/repairs.md says",
+                 {} again. If the disk is lost, delete the queue as docs/cluster/repairs.md says",
                 self.online.len(),
                 self.members.len(),
                 self.queue,

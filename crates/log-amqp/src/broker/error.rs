@@ -27,7 +27,7 @@ pub(crate) enum BrokerError {
     Timeout(Duration),
     #[error(
         "no response within {} s from the queue {queue}. If the broker runs, the queue may have no \
-         leader; docs/operating/repairs.md says how to start an election",
+         leader; docs/cluster/repairs.md says how to start an election",
         limit.as_secs()
     )]
     QueueTimeout { queue: String, limit: Duration },
@@ -152,7 +152,7 @@ pub(crate) fn orphan_repair(vhost: &str, queue: &str) -> String {
     let vhost = vhost.replace('\'', r"'\''");
     format!(
         "If a broker node is down, the queue is an orphan: run `rabbitmqctl delete_queue --vhost \
-         '{vhost}' {queue}` (see docs/operating/repairs.md)"
+         '{vhost}' {queue}` (see docs/cluster/repairs.md)"
     )
 }
 

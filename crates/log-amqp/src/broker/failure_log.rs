@@ -90,7 +90,7 @@ pub(crate) fn remake_advice<'a>(
     format!(
         "The queue may have no leader, or too few members left. Start all nodes of RabbitMQ, and \
          check `rabbitmqctl list_queues name members online`. If most of its members run, start an \
-         election as docs/operating/repairs.md says, which loses nothing. Only if the disks of \
+         election as docs/cluster/repairs.md says, which loses nothing. Only if the disks of \
          most of its members are lost, delete its messages for good with: {}",
         commands.join(", ")
     )

@@ -60,7 +60,7 @@ impl Obstacle {
             Self::JournalRejected(journal) => Self::BatonRejected.explain(journal),
             Self::JournalUnreadable(journal) => format!(
                 "the queue {journal} has a message that is damaged, or of a later release; run \
-                 that release, or delete the queue as docs/operating/repairs.md says"
+                 that release, or delete the queue as docs/cluster/repairs.md says"
             ),
             Self::Inheritance(why) => {
                 format!("the last spends of the former holder cannot be stored: {why}")
