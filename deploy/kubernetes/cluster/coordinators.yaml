@@ -80,7 +80,8 @@ spec:
             httpGet: {path: "/readyz?for=writes", port: metrics}
             periodSeconds: 2
             timeoutSeconds: 2
-          # docs/operating/kubernetes.md derives the memory.
+          # The sum is 1,192 MiB (docs/operating/sizing.md): the program 34, two long scans 122, pages 128, rankings
+          # 128, and posts 780.
           resources:
             requests: {cpu: 500m, memory: 1280Mi}
             limits: {memory: 1280Mi}

@@ -78,7 +78,10 @@ spec:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 2
-          # docs/operating/kubernetes.md derives the memory.
+          # The sum for 100 million items or readings is 2,936 MiB (docs/operating/sizing.md): the program 34,
+          # memory-mb 562, indexes 193, names, recent readings, corrections and a full disk 984 (1.75 times
+          # memory-mb), running totals 281, one commit 112, two long scans 122, pages 256, and a long queue and
+          # snapshots 392.
           resources:
             requests: {cpu: "1", memory: 3072Mi}
             limits: {memory: 3072Mi}

@@ -57,7 +57,10 @@ spec:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 2
-          # docs/operating/kubernetes.md derives the memory.
+          # The sum for 100 million items or readings is 3,324 MiB (docs/operating/sizing.md): the program 34,
+          # memory-mb 562, indexes 193, names, recent readings, corrections and a full disk 984 (1.75 times
+          # memory-mb), running totals 281, one commit 112, two long scans 122, pages 128, rankings 128, and posts
+          # 780.
           resources:
             requests: {cpu: "1", memory: 3584Mi}
             limits: {memory: 3584Mi}
