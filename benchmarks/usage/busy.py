@@ -2,6 +2,27 @@
 
 Invariant: a run fails unless every post is accepted, every count is exact, and all totals equal NumPy's.
 `cargo xtask bench` runs this; the last line is the result.
+
+Each round starts a new cluster with one broker node and three counters. Every request has an API key. The steps are:
+
+- Counts without posts: `headcount bench` reads the counts of 1,000 tenants with 100 items each, at the default
+  consistency. With a second coordinator, all requests still go to the first.
+- Counts beside posts: a second `headcount bench` posts 5,000 single items a second to the same tenants.
+- A count after its post: one connection posts an item and then reads the tenant's count, for three seconds. Only the
+  read is timed, and it must include the item.
+- Spends without other work: the spends of `billing.py` arrive for ten seconds, 100 a second and up to 100 in flight.
+  They also arrive during each later step.
+- Backfill: 2 million readings arrive for an earlier month of the same customers, in bodies of 10,000 over four
+  connections.
+- Closing: `headcount close` closes the backfilled month.
+- Floods: 1 million readings arrive in bodies of 50, and then 100,000 single readings, each over 64 connections.
+
+A step with spends begins when the counters' compactions have ended. A spend's latency includes the client's retries. A
+spend fails at the default deadline of the clients' `reserve`, and the percentiles include failed spends.
+
+The backfill and the floods are prebuilt NDJSON, and each connection posts as soon as its previous request is
+acknowledged. Their step lasts until all three counters have applied the readings, and the rate is for that whole time.
+The counters are polled every 0.1 s, so a backlog of about 0.1 s means none.
 """
 
 import argparse

@@ -2,6 +2,21 @@
 
 Invariant: a run fails if a route of the program's OpenAPI description has no request, or a request is invalid.
 `cargo xtask bench` runs this; the last line is the result.
+
+Each tenant of `stalls_tenants.py` runs on a new single node, first at a tenth of both sizes. It sends one request at a
+time. Meanwhile another tenant with its own key sends three probes every 5 ms: a health check, a count, and a post of
+one reading. A probe is not repeated until it is answered. The stall is the most CPU time that one thread of the node
+uses while one probe is outstanding, from `/proc/PID/task/*/schedstat`.
+
+- The node has one Tokio worker, so long work on a worker always delays the health check. With more workers, it takes as
+  many requests at once to delay a health check.
+- The count and the post also wait for the commit thread and the store's locks. While the commit thread waits for the
+  disk, other threads' CPU time does not count for these two probes.
+- A thread that delays nobody, such as a scan, still gets a few time slices during a probe, so figures below about 20 ms
+  are noise. A stall can also be underestimated by the 5 ms between probes.
+
+The benchmark does not cover clusters, floods of concurrent requests, or waits for a scan's permit. The result lists
+every request that misses the target, under `over_target`.
 """
 
 from __future__ import annotations
