@@ -86,15 +86,11 @@ fn broken(path: &str, text: &str) -> Vec<String> {
     findings
 }
 
-/// The pages that their index does not link. Decision records have a separate index.
+/// The pages that the index does not link.
 fn unlisted(files: &BTreeMap<String, String>) -> Vec<&str> {
     let mut listed = BTreeSet::from(["docs/README.md".to_owned()]);
-    for folder in ["docs", "docs/adr"] {
-        let targets = files[&format!("{folder}/README.md")]
-            .lines()
-            .flat_map(links);
-        listed.extend(targets.map(|target| format!("{folder}/{target}")));
-    }
+    let targets = files["docs/README.md"].lines().flat_map(links);
+    listed.extend(targets.map(|target| format!("docs/{target}")));
     let paths = files.keys().map(String::as_str);
     let pages = paths.filter(|path| path.starts_with("docs/") && path.ends_with(".md"));
     pages.filter(|page| !listed.contains(*page)).collect()

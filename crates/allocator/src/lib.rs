@@ -1,6 +1,12 @@
-//! Limits the freed memory that glibc's allocator keeps (docs/adr/0029-the-allocator.md).
+//! Limits the freed memory that glibc's allocator keeps. Requests move between threads, so each
+//! arena grows to its own peak, and a process would need more memory on a larger host.
 //!
 //! Invariant: the limits depend neither on the number of cores nor on the environment.
+//!
+//! With 32 workers and 32 senders of large posts of readings, a node peaked at 277 MiB with these
+//! limits, at 592 with 256 arenas, at 351 with mimalloc, and at 713 with jemalloc. In return, a
+//! backfill takes about a fifth more CPU time. A single arena saves little more memory, and is
+//! slower. The contention for the arenas was measured only on two cores.
 
 /// Sets the limits for the whole process. Call this first in `main`, because glibc fixes the number
 /// of arenas once several threads have allocated. Does nothing with another C library.

@@ -1,7 +1,7 @@
 //! What a coordinator announces about its batches, and what it concludes from hearing itself.
 //!
 //! Invariant: a batch is announced only after the broker has confirmed it, and silence counts as
-//! evidence only on a broker of one node (docs/adr/0035-exact-at-any-coordinator.md).
+//! evidence only on a broker of one node (docs/internals/protocol.md#a-lone-coordinator).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,5 +1,5 @@
 //! Plans an expiry of readings, carries balances and raises the horizon
-//! (docs/adr/0031-retention.md).
+//! (docs/internals/deletion.md#expiry).
 //!
 //! Invariant: nothing here parses a command line or writes to a terminal.
 //!

@@ -3,7 +3,10 @@
 //! Invariant: after anything except one complete response the connection is closed, so that a
 //! response is never taken for the response to another request. A request causes no allocation.
 //!
-//! Why it does not use hyper's client: `docs/adr/0018-the-load-generators-client.md`.
+//! The load generator usually shares the machine with the service, and hyper's client takes 1.5
+//! times as much CPU time for single items over 64 connections. This client is worth keeping while
+//! that difference exceeds 10 %. It needs a `Content-Length`, so it cannot measure through a proxy
+//! that sends chunked responses.
 
 use std::future::{Future, poll_fn};
 use std::io;

@@ -2,7 +2,8 @@
 //!
 //! Invariant: two barriers have the same epoch only if they were drawn with the same entropy, as
 //! the same draw of the same incarnation. So a machine that was cloned or rolled back does not
-//! reuse the epoch of a barrier that counters have already applied (docs/adr/0005-barriers.md).
+//! reuse the epoch of a barrier that counters have already applied
+//! (docs/internals/protocol.md#barriers).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

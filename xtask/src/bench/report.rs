@@ -18,7 +18,7 @@ pub fn markdown(plan: &Plan, results: &Results) -> String {
     }
     text += "\n## Measurements\n\n\
          Each number is the median of the rounds, with the lowest and the highest value.\n\
-         docs/performance/profiles.md explains what limits the results.\n";
+         docs/internals/serving.md explains what limits the results.\n";
     for work in &plan.works {
         let prefix = format!("{}/", work.name);
         let mut keys: Vec<&str> = Vec::new();

@@ -1,5 +1,5 @@
-//! Backpressure in a cluster (docs/adr/0033-pacing.md). The broker confirms posts faster than
-//! counters apply them, and spends and exact reads wait behind the difference. So a post waits
+//! Backpressure in a cluster (docs/internals/protocol.md#pacing). The broker confirms posts faster
+//! than counters apply them, and spends and exact reads wait behind the difference. So a post waits
 //! while a window of earlier posts is not applied. `backlog` decides, and `probe` asks the
 //! counters.
 //!

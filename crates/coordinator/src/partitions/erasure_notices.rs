@@ -1,5 +1,5 @@
 //! Tells the other coordinators of an erasure, so that they stop acknowledging items that counters
-//! would drop (docs/adr/0026-taking-back.md).
+//! would drop (docs/internals/deletion.md#notices).
 //!
 //! Invariant: a notice only makes its receiver refuse the tenant. Only a log's acknowledgement or a
 //! counter's answer makes an erasure certain, so a notice never causes a mark to be written.

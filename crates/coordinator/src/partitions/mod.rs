@@ -1,5 +1,5 @@
 //! A facade over the coordinators of all partitions. Each partition is a cluster of its own, with
-//! its own log, counters and coordinator (docs/adr/0020-partitions-are-clusters.md).
+//! its own log, counters and coordinator (docs/internals/partitions.md).
 //!
 //! Invariant: this module only splits requests and combines answers; each partition upholds its own
 //! guarantees. With one partition, every call is delegated to that partition's coordinator.

@@ -1,5 +1,5 @@
 //! What a coordinator knows about why its reads are not exact. Reads act on this state, and
-//! readiness shows it (docs/adr/0038-doubts.md).
+//! readiness shows it (docs/internals/protocol.md#doubts).
 //!
 //! Invariant: a doubt only shortens the waits of a read. It never makes an answer exact.
 

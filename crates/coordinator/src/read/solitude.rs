@@ -1,5 +1,5 @@
 //! Whether a coordinator is provably the only one, so that its reads need no barrier
-//! (docs/adr/0035-exact-at-any-coordinator.md).
+//! (docs/internals/protocol.md#a-lone-coordinator).
 //!
 //! Invariant: while [`Solitude::is_alone`], no other coordinator has acknowledged a batch that the
 //! last round lacks. The other coordinator would have waited (`write/audibility.rs`) until that

@@ -1,5 +1,6 @@
 //! Decides when counters need a sentinel: a batch without content, whose copy outside their queues
-//! shows if those queues lose this coordinator's last batches (docs/adr/0036-sentinels.md).
+//! shows if those queues lose this coordinator's last batches
+//! (docs/internals/recovery.md#sentinels).
 //!
 //! Invariant: if a majority lacks a batch for a second, each counter that lacks it gets a later
 //! sentinel, unless it has made no progress since its last one. Even then it gets one at doubling

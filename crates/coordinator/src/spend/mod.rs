@@ -1,5 +1,5 @@
 //! Spends: readings that are stored only if they fit the limits that come with them
-//! (docs/adr/0030-spends.md).
+//! (docs/internals/spends.md).
 //!
 //! Invariant: a tenant's spends are decided one after another, and each decision sees every spend
 //! that was admitted before it. Only this module knows about turns.

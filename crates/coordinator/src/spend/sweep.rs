@@ -1,4 +1,4 @@
-//! Releases the estimates whose deadlines have passed (docs/adr/0039-reservations.md).
+//! Releases the estimates whose deadlines have passed (docs/internals/spends.md#the-sweep).
 //!
 //! Invariant: a release loses to every reading of its id. So any coordinator may append one at any
 //! time, without the lock, and even after a read that missed the settlement.

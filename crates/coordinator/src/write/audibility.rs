@@ -1,5 +1,5 @@
 //! When a coordinator may acknowledge a batch, although another one may believe that it is alone
-//! (docs/adr/0035-exact-at-any-coordinator.md).
+//! (docs/internals/protocol.md#a-lone-coordinator).
 //!
 //! Invariant: after [`Audibility::acknowledges_at`], no other coordinator can give an exact answer
 //! without the batch.

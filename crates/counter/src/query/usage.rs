@@ -21,7 +21,7 @@ use headcount_store::usage::{MayContinue, RunScan, Scan, UsageOf};
 use headcount_store::{PendingRead, StoreReader};
 
 /// The most sightings that one scan reads: about half of [`SCAN_TIME_MAX`] on two processors, if
-/// they belong to few distinct ids (docs/performance/profiles.md).
+/// they belong to few distinct ids.
 const SIGHTINGS_MAX: u64 = 2_000_000_000;
 
 static TURNS: LazyLock<Turns> = LazyLock::new(Turns::default);

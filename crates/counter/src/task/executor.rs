@@ -5,8 +5,9 @@
 //! block all workers.
 //!
 //! A dedicated thread costs each commit two wake-ups, to the thread and back, which take nearly as
-//! long as a sync of a fast disk. Only large commits amortize them
-//! (docs/adr/0012-a-counter-moves.md).
+//! long as a sync of a fast disk. Only large commits amortize them. On the runtime, single posts
+//! are about a fifth faster on two cores. `block_in_place` gains nothing, because the answer needs
+//! a wake-up again. Behind a broker, no client waits for a commit, so the task stays on its thread.
 
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};

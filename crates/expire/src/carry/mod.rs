@@ -1,4 +1,5 @@
-//! `expire --carry`: moves balances across the new horizon (docs/adr/0031-retention.md).
+//! `expire --carry`: moves balances across the new horizon
+//! (docs/internals/deletion.md#carried-balances).
 //!
 //! Invariant: the service's readings are the only state, so any run continues any other. A carry
 //! succeeds only if a last read of all wallets finds nothing to change.

@@ -1,4 +1,5 @@
-//! Serves the plain requests of a connection in front of hyper (docs/adr/0013-past-the-router.md).
+//! Serves the plain requests of a connection in front of hyper
+//! (docs/internals/serving.md#the-fast-path).
 //!
 //! Invariant: at anything but a plain request that the fast path answers, hyper gets the connection
 //! with all unanswered bytes and the rest of the timeout. So the front rejects no malformed

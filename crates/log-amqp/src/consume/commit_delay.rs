@@ -3,6 +3,10 @@
 //!
 //! Invariant: the delay grows with the number of partitions to keep commits large, but shrinks
 //! before the prefetch limit would stall deliveries.
+//!
+//! With 25 ms instead of 5, a cluster on two cores takes 1.17 times as many single items over 64
+//! connections. A still longer delay with partitions gains up to 10 %, but makes eventual reads
+//! staler.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Coordinators announce their cluster's *division* (partitions, replicas and counters), and nodes
-//! without these settings adopt it (docs/adr/0024-nodes-follow-their-coordinators.md).
+//! without these settings adopt it (docs/internals/partitions.md#nodes-follow-their-coordinators).
 //!
 //! Invariant: a coordinator announces only a division that equals or extends the layout stored on
 //! the broker. A node with the cluster's secret trusts only signed announcements.

@@ -1,4 +1,4 @@
-//! The copies of sentinels in a counter's generation queue (docs/adr/0036-sentinels.md).
+//! The copies of sentinels in a counter's generation queue (docs/internals/recovery.md#sentinels).
 //!
 //! Invariant: an epoch's last copy stays until the store holds every batch before it. A copy is
 //! encoded like any batch.

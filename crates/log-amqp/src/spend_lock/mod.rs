@@ -1,5 +1,6 @@
 //! The lock that allows one coordinator of a cluster to decide spends: a quorum queue with a chain
-//! of batons, and a journal of the readings that its holder may append (docs/adr/0030-spends.md).
+//! of batons, and a journal of the readings that its holder may append
+//! (docs/internals/spends.md#the-lock).
 //!
 //! Invariant: if the broker confirms a tenure, no other process has held the lock since that tenure
 //! began. The proof is in `chain`. Clocks and announcements decide only who tries.

@@ -17,7 +17,7 @@
 //!
 //! The quarter-hour is written as four base-64 digits, most significant first. A digit is its value
 //! plus 0x30, so every name is UTF-8. The kind comes first, so that listing tenants does not have
-//! to skip sightings (docs/adr/0025-sightings.md).
+//! to skip sightings (docs/internals/storage.md#events).
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;

@@ -4,7 +4,8 @@
 //! its hash and the number of partitions.
 //!
 //! The coordinator splits posts by [`Partition`], and each partition is then a cluster of its own,
-//! with its own queues and stores (ADR 20). Nothing below the coordinator's routing has several.
+//! with its own queues and stores (docs/internals/partitions.md). Nothing below the coordinator's
+//! routing has several.
 
 use std::cell::RefCell;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! A version of a reading: the data that one post reports for an id (docs/adr/0028-readings.md).
+//! A version of a reading: the data that one post reports for an id (docs/internals/readings.md).
 //!
 //! Invariant: a version has one canonical text, without a zero byte, and versions are totally
 //! ordered. A void sorts first; other versions sort by descending [`Precedence`], then by ascending

@@ -1,5 +1,6 @@
 //! The versions that a reservation stores: its estimate, and the release that ends the estimate
-//! (docs/adr/0039-reservations.md). Both are *provisional*: any reading of the id replaces them.
+//! (docs/internals/spends.md#reservations). Both are *provisional*: any reading of the id replaces
+//! them.
 //!
 //! Invariant: the deadline is stored with the estimate, but affects no order. The names of the
 //! marks and the spelling of a trace are a stored format.

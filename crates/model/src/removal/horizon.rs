@@ -1,4 +1,4 @@
-//! The horizon: the instant before which readings have expired (docs/adr/0031-retention.md).
+//! The horizon: the instant before which readings have expired (docs/internals/deletion.md#expiry).
 //!
 //! Invariant: horizons combine by their maximum, so a service's horizon only rises.
 

@@ -1,5 +1,5 @@
 //! The ledger: an index of each id's earliest quarter-hour, with totals of new ids, so that
-//! `measure=new` reads totals instead of scanning history (docs/adr/0027-the-ledger.md).
+//! `measure=new` reads totals instead of scanning history (docs/internals/storage.md#the-ledger).
 //!
 //! Invariant: a quarter-hour's total is the number of the tenant's ids first seen in it. Earliest
 //! times and totals are functions of the keys alone, so replicas agree on them whatever the order

@@ -1,5 +1,5 @@
 //! Readings (versions of an id, with a time, values and dimensions), and the meters that are
-//! derived from them (docs/adr/0028-readings.md).
+//! derived from them (docs/internals/readings.md).
 //!
 //! Invariant: summed over all memtables and runs, the signed lines and the shape counts match the
 //! records' list entries. Records, lines and shapes change in the same commit, and only records are

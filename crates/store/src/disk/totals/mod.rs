@@ -1,5 +1,5 @@
 //! Running totals: a tenant's count and sum of one meter and period, for each combination of the
-//! values of some dimensions (docs/adr/0032-running-totals.md).
+//! values of some dimensions (docs/internals/readings.md#running-totals).
 //!
 //! A [`table`] has the rows, and a [`running_total`] keeps its table exact. The [`policy`] ranks
 //! the entries of each [`tenant`] for eviction. The [`cache`] shares all [`entries`] among threads.

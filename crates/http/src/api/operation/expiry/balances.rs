@@ -1,4 +1,4 @@
-//! Refuses an expiry that would lose a balance (docs/adr/0031-retention.md).
+//! Refuses an expiry that would lose a balance (docs/internals/deletion.md#guards).
 //!
 //! Invariant: a check passes only after exact, strong reads of all meters. A refusal has no name
 //! and no amount, because the API key may lack the scope `read`.
