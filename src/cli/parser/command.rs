@@ -100,9 +100,11 @@ pub(crate) enum Command {
     Demo(DemoArgs),
     /// Add ids to a tenant's count; safe to run again.
     ///
-    /// Prints how many ids were accepted and, if the service reports it, how many were new. The
-    /// exit status is 0 only if every id was acknowledged. To send amounts, use headcount load
-    /// --readings.
+    /// All arguments are checked before any is posted. Prints how many ids were accepted, and how
+    /// many were new. That number is unknown in a cluster, with a key that may not read, and after
+    /// a retry whose first attempt may have counted.
+    ///
+    /// The exit status is 0 only if every id was acknowledged. To send amounts, use headcount load.
     #[command(after_help = "\
 Count two ids:
   headcount add asd 5 6
@@ -117,7 +119,8 @@ Put -- before a tenant or id that may begin with a hyphen:
     ///
     /// Concurrent spends cannot exceed a limit together. Limits are not stored, so pass them each
     /// time. Other readings count towards limits, but are never checked. The API key needs the
-    /// write and read scopes.
+    /// write and read scopes. Commas separate the fields of --limit, so for a customer's text, use
+    /// its field per instead of where.
     ///
     /// The exit status is 0 if the reading is admitted, and 3 if a limit refuses it. Status 4 means
     /// that the reading may count, as after a lost response: unless a repeat is admitted, cancel
@@ -184,7 +187,7 @@ Users who spent tokens this month, for each tenant:
     ///
     /// With --step month, for example, January's cohort is the ids first seen in January, and its
     /// column +2 shows the share of those ids seen in March. The average is weighted by cohort
-    /// size.
+    /// size, and leaves out buckets that are not over or that --to cuts short.
     ///
     /// Only events (items with a time) are counted, and the period may have at most 100 steps. The
     /// exit status is 0 only if the result meets --consistency.

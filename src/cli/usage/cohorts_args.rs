@@ -58,7 +58,8 @@ pub(crate) struct CohortsArgs {
 pub(crate) enum CohortsFormat {
     /// A table of percentages, with one row per cohort.
     Table,
-    /// A header, and a row for each cohort and bucket.
+    /// A header, and a row for each cohort and bucket; the column later counts the buckets after
+    /// the cohort's own.
     Csv,
     /// One JSON object, on one line.
     #[value(aliases = ["ndjson", "jsonl"])]

@@ -56,10 +56,11 @@ pub(crate) struct ExpireArgs {
     /// merged, or if the API key may not read the amounts. Do not use this in a scheduled job.
     #[arg(long)]
     force: bool,
-    /// Only show what would expire.
+    /// Only show what would expire, and up to 1,000 carried balances of each meter.
     #[arg(long)]
     dry_run: bool,
-    /// Print the dry run as a JSON object.
+    /// Print the dry run as a JSON object. In its field carried, merged_dimensions has the
+    /// dimensions with wallets that would stop the expiry.
     #[arg(long, requires = "dry_run")]
     json: bool,
     /// Do not ask for confirmation.
