@@ -52,7 +52,7 @@ fn start(partitions: u16, batches_max: usize) -> (Disk, PartitionedCoordinator) 
     let options = CoordinatorOptions {
         batch_bytes_max: 256_000,
         admission: AdmissionLimits {
-            waiting_bytes_max: 1 << 20,
+            waiting_bytes_max: 2 << 20,
             waiting_posts_max: POSTS_MAX,
         },
         accept_timeout: 3 * APPEND_TIME,
