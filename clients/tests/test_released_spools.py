@@ -1,4 +1,4 @@
-"""Each client delivers all that the clients of releases 0.10 and 0.11 left in their spools, refused items included."""
+"""Each client delivers all that the clients of releases since 0.10 left in their spools, refused items included."""
 
 import hashlib
 import shutil
@@ -76,4 +76,21 @@ def test_default_spools_of_0_11_are_found_and_delivered(
     assert readings(service, "acme") == [(reservation, 2, {"tokens": "300"}, {"user": "u1"}), *READINGS_OF_ACME]
     assert service.count("acme") == 3
     assert_has_event_and_refused_items(service)
+    assert spooled(home) == []
+
+
+@pytest.mark.parametrize("heir", ["python", "typescript", "rust"])
+def test_the_default_spool_of_a_service_of_0_12_is_found_and_delivered(
+    launch: Callable[[str], Driver], heir: str, service: Service, proxy: Proxy, home: Path
+) -> None:
+    [released] = (ROOT / "tests/fixtures/reservations/state-python/headcount").iterdir()
+    assert f"headcount/{released.stem}" == folder_in_0_11(RELEASED_URL, "")
+    service_id = service.http.get("/tenants").headers["Headcount-Service"]
+    copy_spool(released, home / "state" / f"{folder_in_0_11(proxy.url, '')}.{service_id}", proxy.url)
+    client = launch(heir)
+    client.open(proxy)
+    assert client("flush") is None
+
+    assert service.count("acme") == 1
+    assert service.http.get("/items/acme/meters/tokens?from=2025-05-01&to=2025-06-01").json()["total"] == "300"
     assert spooled(home) == []

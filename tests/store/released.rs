@@ -277,7 +277,8 @@ fn ingested(dir: &Path, name: &str) -> DiskStore {
     }
     // Only the version differs, and with it the checksums of the last frame. Release 0.11 reads 6.
     let encoded = encoded_snapshot(&store);
-    assert_eq!((encoded[4], encoded.len()), (6, released.len()));
+    let version = released[4].max(6);
+    assert_eq!((encoded[4], encoded.len()), (version, released.len()));
     let same = 5..released.len() - END_FRAME_BYTES;
     assert!(
         encoded[same.clone()] == released[same],
@@ -306,6 +307,24 @@ fn a_snapshot_has_its_horizon_and_a_queued_batch_raises_it() {
         recount(&store.reader()).expect("recounted").differences,
         vec![]
     );
+}
+
+#[test]
+fn a_snapshot_keeps_its_estimates_apart() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let name = "../reservations/snapshot.bin";
+    assert_eq!(bytes(name)[4], 7, "the version of the snapshot");
+    let entries = list(&ingested(dir.path(), name), "acme");
+    let tokens = |entry: &ListEntry| {
+        entry
+            .version
+            .parts()
+            .value("tokens")
+            .map(|it| it.to_string())
+    };
+    let mut tokens = Vec::from_iter(entries.iter().filter_map(tokens));
+    tokens.sort();
+    assert_eq!(tokens, ["100", "1250", "4000", "4000"]);
 }
 
 #[test]

@@ -529,6 +529,24 @@ async fn a_journal_with_packed_readings_is_replayed() {
     assert_eq!(corrected["meters"]["cost"]["dimensions"]["model"], "é");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_estimates_lose_to_a_late_settlement_which_the_books_bill() {
+    for (source, late) in [("folder", 7), ("whole.backup", 0)] {
+        let mut service = Upgraded::from("reservations", source);
+        service.crash_and_verify();
+        let time = "2025-05-02T12:00:00Z";
+        let settled =
+            json!({"tenant": "acme", "id": "open", "time": time, "values": {"tokens": 5}});
+        post(&service.node, "/readings", settled).await;
+        let path = "/items/acme/meters/tokens?from=2025-05-01&to=2025-06-01";
+        let total = service.node.get(path).await.json["total"].take();
+        assert_eq!(total, (1_355 + late).to_string());
+        let close = format!("close books --to 2025-07-01 --url {}", service.node.url());
+        let adjustment = format!("2025-05-01 to 2025-06-01  {}  ", 5 + late);
+        assert_output(service.dir.path(), &close, 0, &adjustment);
+    }
+}
+
 /// Asserts the horizon, one stub, and the `tokens` of `acme` from the horizon on.
 async fn assert_expired(node: &Node, horizon: &str, tokens: u64) {
     assert_eq!(node.get("/expire").await.json["expired_before"], horizon);
