@@ -285,6 +285,9 @@ def body_files(contents: Iterator[bytes]) -> list[Path]:
     return files
 
 
+BODIES_PER_INSERT = 10
+
+
 class ClickHouse:
     """A table `readings`. It reads Headcount's bodies from files, over as many connections, and syncs each insert."""
 
@@ -300,11 +303,14 @@ class ClickHouse:
         return str(self.sessions[0].query(statement, "CSV"))
 
     def insert(self, select: str, files: list[Path]) -> None:
-        """`select` has `{}` in place of a file's name."""
+        """`select` has `{}` in place of the files' names. Large inserts on one thread take the least CPU time."""
+        settings = "settings max_threads = 1, max_insert_threads = 1, input_format_parallel_parsing = 0"
 
         def insert_share(connection: int) -> None:
-            for file in files[connection::CONNECTIONS]:
-                self.sessions[connection].query(f"insert into readings {select.format(file)}")
+            own = files[connection::CONNECTIONS]
+            for first in range(0, len(own), BODIES_PER_INSERT):
+                names = "{" + ",".join(map(str, own[first : first + BODIES_PER_INSERT])) + "}"
+                self.sessions[connection].query(f"insert into readings {select.format(names)} {settings}")
 
         with ThreadPoolExecutor(CONNECTIONS) as pool:
             list(pool.map(insert_share, range(CONNECTIONS)))
