@@ -251,9 +251,7 @@ fn each_line_of_the_threat_model_names_a_test() {
     let (_, model) = files["docs/operating/security.md"]
         .split_once("\n## Who is trusted with what\n")
         .expect("the threat model");
-    let (tables, limits) = model
-        .split_once("## Known weaknesses")
-        .expect("two parts");
+    let (tables, limits) = model.split_once("## Known weaknesses").expect("two parts");
     let rows = tables
         .lines()
         .filter(|line| line.starts_with("| ") && !line.ends_with("| test |"));

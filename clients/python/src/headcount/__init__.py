@@ -1,4 +1,4 @@
-"""Client for Headcount, which counts distinct items per tenant, exactly."""
+"""Client for Headcount, a service for usage billing, hard limits and active users."""
 
 from ._client import AsyncClient, Client
 from ._reservations import Reservation
@@ -37,7 +37,7 @@ from ._types import (
     Usage,
 )
 
-__version__ = "0.11.0"
+__version__ = "0.12.0"
 __all__ = [
     "AsyncClient",
     "Bucket",
