@@ -77,6 +77,18 @@ def keeps_a_look_up_a_page_and_a_month(page: Page, url: str) -> None:
     expect(page.get_by_label(LOOK_UP)).to_have_value("")
 
 
+def turns_back_one_page_after_a_reload(page: Page, url: str) -> None:
+    visit(page, url, MAY)
+    ids, pages = page.locator(".readings :not([inert]) > table td.id"), []
+    for _ in range(3):
+        expect(ids).to_have_count(20)
+        pages.append(ids.all_text_contents())
+        button(page, "Older").click()
+    page.reload()
+    button(page, "Newer").click()
+    expect_ids(page, pages[-1])
+
+
 def view_of(page: Page) -> list[str]:
     # The page follows a new address only after the click that made it has returned.
     page.evaluate("new Promise((resolve) => setTimeout(resolve, 50))")
@@ -142,6 +154,7 @@ def run_addresses(browser: Browser, url: str) -> None:
     post(page, url, READINGS)
     names_the_ids_of_a_rolling_bar(page, url)
     lists_tenants_with_a_bar_and_no_chart(page, url)
+    turns_back_one_page_after_a_reload(page, url)
     keeps_a_look_up_a_page_and_a_month(page, url)
     assert messages == [], messages
 

@@ -96,8 +96,10 @@ def finds_a_user_beyond_the_top(page: Page, url: str) -> None:
     expect(page.locator(".readings td.id")).to_have_text(["5-4"])
     check_narrow_and_dark(page, "a user that was found")
     open_usage(page, url, f"{MAY}&by=user")
-    find("u004")
-    expect(page.locator(".total")).to_have_text("10")
+    for user, cost in [("nobody", "0"), ("u004", "10")]:
+        find(user)
+        expect(page.locator(".total")).to_have_text(cost)
+    expect(page.locator(".groups").locator(".rank, .share")).to_have_count(0)
     assert page.locator(".leaders tbody th").all_text_contents()[:2] == ["acme", "t04"]
     page.get_by_role("link", name="t04").click()
     expect(page.locator(".lead")).to_contain_text("user: u004")

@@ -97,6 +97,10 @@ def outgrows_the_limits_of_the_service(page: Page, url: str) -> None:
     page.get_by_role("button", name="Show").click()
     expect(page.get_by_role("alert")).to_contain_text("This dimension has too many values")
     expect(page.locator(".total")).to_have_text("10,100")
+    assert sum(int(row[4]) for row in saved(page)[1:]) == 10_100
+    page.get_by_label("Find a value of user").fill("v7999")
+    page.keyboard.press("Enter")
+    expect(page.locator(".groups td.amount")).to_have_text(["1"])
 
 
 def run_rankings(browser: Browser, url: str) -> None:

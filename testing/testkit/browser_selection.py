@@ -159,7 +159,7 @@ def a_filtered_file_names_its_filter(page: Page, url: str) -> None:
 
     visit(page, url, f"{DAYS}&meter=tokens&where=model:a")
     expect(page.locator(".total")).to_have_text("110")
-    end = "2025-05-03-to-2025-05-04-where-model_a.csv"
+    end = "2025-05-03-to-2025-05-04-utc+0200-where-model_a.csv"
     rows = expect_marked("Download CSV", f"tokens-acme-{end}", "where", "model:a")
     assert [row[5] for row in rows] == ["10", "100"], rows
     assert saved(page, "Download readings")[0] == f"readings-tokens-acme-{end}"
@@ -168,7 +168,7 @@ def a_filtered_file_names_its_filter(page: Page, url: str) -> None:
     visit(page, url, f"{DAYS}&meter=tokens&measure=distinct&of=model&where=model:a")
     expect_marked("Download values", f"model-tokens-acme-{end}", "where", "model:a")
     open_usage(page, url, f"{DAYS}&meter=tokens&by=model&prefix=ac")
-    end = "2025-05-03-to-2025-05-04-prefix-ac.csv"
+    end = "2025-05-03-to-2025-05-04-utc+0200-prefix-ac.csv"
     for label, kind in [("CSV", "bars-by-model"), ("groups", "groups-by-model"), ("tenants", "tenants")]:
         expect_marked(f"Download {label}", f"tokens-{kind}-{end}", "prefix", "ac")
     assert saved(page, "Download live totals")[0] == f"tokens-by-model-{end}"

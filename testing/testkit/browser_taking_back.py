@@ -50,12 +50,16 @@ def voids_a_reading_and_asks_if_it_is_an_item_too(page: Page, url: str) -> None:
         page.get_by_role("button", name=label).click()
         expect(page.get_by_text(answer)).to_be_visible()
 
+    submit(page, "Is an id counted?", "<i>r0", "As a reading, <i>r0 is counted")
     page.once("dialog", lambda dialog: dialog.accept())
     submit(page, "Id to void", "<i>r0", "The reading <i>r0 is voided.")
+    expect(page.get_by_text("As a reading, <i>r0 is voided")).to_be_visible()
     submit(page, "Id to void", "<i>r0", "<i>r0 was voided already.")
     choose("7", "Void the item", "The item 7 is voided. The reading still counts.")
     choose("8", "Void the reading", "The reading 8 is voided. The item still counts.")
     choose("9", "Void both", "The item 9 is voided. The reading 9 is voided.")
+    page.route("**/readings/voids?*", lambda route: route.fulfill(status=503), times=1)
+    choose("10", "Void both", "The item 10 is voided. The reading 10 may not be voided.")
     for name, as_item, as_reading in [("7", "voided", "counted"), ("8", "counted", "voided"), ("9", "voided", "voided")]:
         submit(page, "Is an id counted?", name, f"As a reading, {name} is {as_reading}")
         expect(page.get_by_text(f"As an item, {name} is {as_item}")).to_be_visible()
@@ -107,7 +111,7 @@ def run_taking_back(browser: Browser, url: str) -> None:
     check_accessible(page, "the forms that take back")
     assert page.evaluate("document.documentElement.scrollWidth") <= 360
     erases_and_reopens(page)
-    assert messages == [], messages
+    assert len(messages) == 1 and "status of 503" in messages[0], messages
     of_cluster = {"erased": False, "can_reopen": False}
     page.route(lambda address: "dry_run" in address, lambda route: route.fulfill(json=of_cluster))
     page.reload()

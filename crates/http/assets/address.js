@@ -35,7 +35,7 @@ export function addressed(address) {
   /** Another browser may have other defaults, so a link names those that were used. The bare address stays bare. */
   const settle = () => {
     if (!hash || hash !== location.hash || String(address) === written) return;
-    history.replaceState(null, "", hrefOf(address));
+    history.replaceState(history.state, "", hrefOf(address));
     [hash, written] = [location.hash, String(address)];
   };
   /** @param {boolean} isAsked Whether the user waits for this read. */
@@ -76,16 +76,16 @@ export function addressed(address) {
     /** @param {URLSearchParams} next Unlike a new hash, this keeps the page and the focus. */
     go(next) {
       for (const [name, value] of address) if (KEPT.includes(name)) next.set(name, value);
-      if (location.hash !== hrefOf(next)) history.pushState(null, "", hrefOf(next));
+      history[location.hash === hrefOf(next) ? "replaceState" : "pushState"](null, "", hrefOf(next));
       address = next;
       begin();
     },
-    /** @type {(name: string, value: string) => void} Records a choice that one panel shows without a new read of the page. */
-    note(name, value) {
+    /** @type {(name: string, value: string, state?: unknown) => void} Records a choice that changes only one panel. */
+    note(name, value, state = history.state) {
       if (running.signal.aborted || (address.get(name) ?? "") === value) return;
       if (value) address.set(name, value);
       else address.delete(name);
-      history.pushState(null, "", hrefOf(address));
+      history.pushState(state, "", hrefOf(address));
       [hash, written] = [location.hash, String(address)];
     },
     reload: () => running.signal.aborted || restart(false),

@@ -36,7 +36,7 @@ function selectionOf(address) {
   // Only the list by name has cursors.
   const order = choice.meter && (cursor || address.get("order") === "name") ? "name" : "";
   const { bar, where: [where = ""] } = narrowingOf(address);
-  return { ...choice, step: "", window: "", prefix, order, top, cursor, bar, where: choice.meter && where };
+  return { ...choice, step: "", window: "", by: order ? "" : choice.by, prefix, order, top, cursor, bar, where: choice.meter && where };
 }
 
 /** @type {(selection: Selection) => string} */
@@ -237,7 +237,8 @@ export function allUsage(first, session) {
   const go = (/** @type {Selection} */ selection) => place.go(new URLSearchParams(addressOf(selection)));
   const form = allUsageForm((chosen) => {
     const { bar, where: [where = ""] } = keptNarrowing(place.current(), chosen);
-    go({ ...chosen, bar, where });
+    // A failed page has no button that removes the filter, which may be the cause.
+    go({ ...chosen, bar, where: view.element.hidden && problem.hasChildNodes() ? "" : where });
   });
   const view = results(session, place, (change) => go({ ...selectionOf(place.current()), ...change }));
   const element = h("div", { class: "usage all" }, h("div", { class: "row" }, h("h1", {}, "Usage"), place.loading), form.element, problem, view.element);

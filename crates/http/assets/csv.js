@@ -18,7 +18,7 @@ export function csvField(text) {
 }
 
 /** @type {(text: string) => string} A name as a part of a file's name. */
-const filePart = (text) => text.replace(/[^\w-]+/g, "_").slice(0, 64);
+const filePart = (text) => text.replace(/[^\p{L}\p{N}_+-]+/gu, "_").slice(0, 64);
 
 /** @type {(by: string[], others: string[]) => string[]} As in `headcount usage`. No dimension has a colon, so no two columns have one name. */
 export const dimensionColumns = (by, others) => by.map((name) => (others.includes(name) ? `dimension:${name}` : name));
@@ -57,7 +57,8 @@ function periodPart({ from, to }) {
   const stamp = (/** @type {string} */ time) => time.slice(0, isMidnight(time) ? 10 : 16).replace(":", "");
   const last = isMidnight(to) ? addDays(to.slice(0, 10), -1) : stamp(to);
   const isRunning = Date.now() < Date.parse(to);
-  return `${last === stamp(from) ? "" : `${stamp(from)}-to-`}${last}${isRunning ? "-so-far" : ""}`;
+  const zone = /[+-]\d\d:\d\d$/.exec(from)?.[0].replace(":", "");
+  return `${last === stamp(from) ? "" : `${stamp(from)}-to-`}${last}${zone ? `-utc${zone}` : ""}${isRunning ? "-so-far" : ""}`;
 }
 
 /**

@@ -1,7 +1,7 @@
 // Saves all pages of a list as one CSV file, with progress and a way to cancel.
 // Invariant: a file from several requests is complete and exact, or is not saved: it could not carry a warning.
 
-import { csvLines, saveButton, saveCsv } from "./csv.js";
+import { saveButton, saveCsv } from "./csv.js";
 import { Failure, count, h, mayPass, read, refill, reveal, setText, trouble } from "./dom.js";
 import { announceExpiry } from "./horizon.js";
 
@@ -64,12 +64,6 @@ export async function* pagesOf({ route, query: first, limits = [], parse }, { si
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
     }
   }
-}
-
-/** @type {(table: import("./csv.js").Table, unit: string) => Listing} */
-export function tableListing(table, unit) {
-  const [head, ...rows] = csvLines(table);
-  return { name: table.name, head, lines: [rows], unit };
 }
 
 /** @type {(listing: Listing, job: Job) => Promise<number>} */

@@ -37,6 +37,9 @@ function linesOf({ groups, picked, series, whereOf }, length) {
   });
 }
 
+/** @type {(grouping: Grouping) => boolean} Whether a search has left only one group, which then has no rank and no share. */
+const isSearched = ({ by, caption: { where = [] } }) => where.some((filter) => filter.startsWith(`${by[0]}:`));
+
 /**
  * @param {"h2" | "h3"} heading
  * @param {import("./address.js").Place} place Its parameter `groups` says that the table is unfolded.
@@ -61,12 +64,16 @@ export function groupRanking(heading, place, find) {
   const draw = () => {
     const { by, groups, hasAll, total, measure, caption, whereOf } = shown;
     const length = Math.min(groups.length, isUnfolded() ? GROUPS_MAX : FIRST_GROUPS);
-    setText(title, `${hasAll && length === groups.length ? "Ranked" : `Top ${length}`} by ${by.join(", ")}`);
+    const isRanked = length > 0 && !isSearched(shown);
+    const extent = hasAll && length === groups.length ? "Ranked" : `Top ${length}`;
+    setText(title, `${isRanked ? extent : "Search"} by ${by.join(", ")}`);
     setText(hint, whereOf ? `Choose a name for its ${measure === "distinct" ? "values" : "readings"}.` : "");
-    refill(table, rankingTable({ lines: linesOf(shown, length), isRanked: true, whole: addsUp(measure) ? total : null, caption }, by.join(", ")));
+    const whole = isRanked && addsUp(measure) ? total : null;
+    refill(table, length ? rankingTable({ lines: linesOf(shown, length), isRanked, whole, caption }, by.join(", ")) : null);
+    saving.button.disabled = length === 0;
     more.hidden = groups.length <= FIRST_GROUPS;
     setText(more, isUnfolded() ? "Fewer groups" : "More groups");
-    search.hidden = by.length > 1 || (more.hidden && !caption.where?.length);
+    search.hidden = by.length > 1 || (more.hidden && isRanked);
     setText(label, `Find a value of ${by[0]}`);
   };
   more.addEventListener("click", () => {
@@ -75,10 +82,10 @@ export function groupRanking(heading, place, find) {
     if (!isUnfolded()) reveal(element);
   });
   const show = (/** @type {Grouping | undefined} */ next) => {
-    element.hidden = !next?.groups.length;
-    if (!next?.groups.length) return table.replaceChildren();
+    // The search stays if it has found nothing, or if the groups are too many to rank.
+    element.hidden = !next || (next.groups.length === 0 && next.hasAll && !isSearched(next));
+    if (!next || element.hidden) return table.replaceChildren();
     shown = next;
-    saving.button.disabled = false;
     draw();
   };
   return { element, show, expire: saving.expire };

@@ -6,6 +6,9 @@ import { Failure, urlOf } from "./dom.js";
 
 /** The pause between two probes of the service, in milliseconds. */
 const PROBE_MS = 2000;
+/** If a module fails this soon after a reload, a proxy may be blocking it. The next reload then waits a minute. */
+const SOON_MS = 10_000;
+const REPEAT_MS = 60_000;
 
 let isWaiting = false;
 
@@ -19,7 +22,9 @@ async function reloadWhenBack() {
 export const loaded = (importing) => importing.catch((error) => {
   // Only a failed fetch is a TypeError.
   if (!(error instanceof TypeError)) throw error;
-  if (!isWaiting) setTimeout(reloadWhenBack, PROBE_MS);
+  const [navigation] = /** @type {PerformanceNavigationTiming[]} */ (performance.getEntriesByType("navigation"));
+  const isRepeated = navigation?.type === "reload" && performance.now() < SOON_MS;
+  if (!isWaiting) setTimeout(reloadWhenBack, isRepeated ? REPEAT_MS : PROBE_MS);
   isWaiting = true;
   throw new Failure(0, "The service does not answer", "This page tries again.");
 });

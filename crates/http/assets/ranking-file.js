@@ -1,9 +1,9 @@
 // A ranking as a file, with every tenant or group instead of those that the page shows.
 // Invariant: the shares of a file are those of its own rows.
 
-import { dimensionColumns, fileName, marked, marksOf } from "./csv.js";
+import { csvLines, dimensionColumns, fileName, marked, marksOf } from "./csv.js";
 import { sumOf } from "./decimal.js";
-import { pagesOf, tableListing, tooLarge } from "./download.js";
+import { pagesOf, tooLarge } from "./download.js";
 import { percentOf, tenthsOf } from "./ranking.js";
 import { addsUp } from "./stacks.js";
 
@@ -30,6 +30,12 @@ export async function collect(list, job, unit, entriesOf) {
     job.progress(unit, entries.length);
   }
   return entries;
+}
+
+/** @type {(table: import("./csv.js").Table, unit: string) => import("./download.js").Listing} */
+export function tableListing(table, unit) {
+  const [head, ...rows] = csvLines(table);
+  return { name: table.name, head, lines: [rows], unit };
 }
 
 /**

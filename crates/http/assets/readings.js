@@ -76,7 +76,7 @@ export function readings(place) {
 
   const setCursors = (/** @type {string[]} */ next) => {
     cursors = next.slice(-CURSORS_MAX);
-    place.note("after", cursors.at(-1) ?? "");
+    place.note("after", cursors.at(-1) ?? "", cursors);
   };
   const load = async () => {
     if (!source) return;
@@ -134,7 +134,8 @@ export function readings(place) {
     element,
     /** @type {(next: Source, isEmpty: boolean) => Promise<void>} Follows a new answer of the chart. Ends once no old rows look current. */
     async show(next, isEmpty) {
-      if (!source) cursors = place.current().getAll("after");
+      // The history knows the pages before this one, but a link does not.
+      if (!source) cursors = history.state ?? place.current().getAll("after");
       // The rows and the cursor of a later page may have expired.
       else if (next.since !== source.since) setCursors([]);
       [source, isChartEmpty] = [next, isEmpty];

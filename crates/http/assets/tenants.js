@@ -163,14 +163,15 @@ export function tenants(parameters) {
   return { element, close: leave };
 }
 
-/** A form with one field for an id, whose answer is shown below it. With `first`, it asks at once. */
+/** A form with one field for an id, whose answer is shown below it. With `first`, it asks at once. `repeat` asks for the last id again. */
 function idForm(label, action, work, first) {
   const id = `id-${action.toLowerCase().replaceAll(" ", "-")}`;
   const field = h("input", { id, value: first, required: true, autocomplete: "off", spellcheck: "false" });
   const answer = h("p", { role: "status" });
+  let asked = first;
   const ask = async () => {
     try {
-      refill(answer, await work(field.value));
+      if (asked) refill(answer, await work(asked));
     } catch (failure) {
       const isSilent = failure.status === 0;
       const text = [failure.message, failure.detail].filter(Boolean).join(". ");
@@ -179,14 +180,16 @@ function idForm(label, action, work, first) {
   };
   const submit = async (event) => {
     event.preventDefault();
+    asked = field.value;
     await ask();
     reveal(answer);
   };
-  if (first) ask();
-  return h("form", { class: "box", onsubmit: submit },
+  ask();
+  const element = h("form", { class: "box", onsubmit: submit },
     h("label", { for: id }, label),
     h("div", { class: "row" }, field, h("button", {}, action)),
     answer);
+  return { element, repeat: ask };
 }
 
 /** The forms that void and erase. They are loaded when they are unfolded. */
@@ -280,12 +283,14 @@ export function tenant(tenant, parameters, session) {
     return answer.new ? `${id} is new, and counted.` : `${id} was counted before.`;
   };
   const used = may(session, "read") ? usage(tenant, parameters, session) : null;
-  const back = may(session, "delete") ? takeBack(tenant, session, () => refresh().then(used?.reload)) : null;
+  const lookingUp = used && idForm("Is an id counted?", "Look up", used.lookUp, parameters.get("id"));
+  const changed = () => Promise.all([refresh().then(used?.reload), lookingUp?.repeat()]);
+  const back = may(session, "delete") ? takeBack(tenant, session, changed) : null;
   const erased = h("div", { role: "status" });
   const open = h("div", {}, used?.element,
     h("div", { class: "boxes" },
-      used && idForm("Is an id counted?", "Look up", used.lookUp, parameters.get("id")),
-      may(session, "write") ? idForm("Count an id", "Add", add) : null));
+      lookingUp?.element,
+      may(session, "write") ? idForm("Count an id", "Add", add).element : null));
   const element = h("div", {},
     h("p", {}, h("a", { href: "#/tenants" }, "Tenants")),
     h("h1", {}, name(tenant)),

@@ -3,10 +3,10 @@
 
 import { csvField, dimensionColumns, fileName, marked } from "./csv.js";
 import { sumOf } from "./decimal.js";
-import { pagesOf, tableListing } from "./download.js";
+import { pagesOf } from "./download.js";
 import { withSince } from "./horizon.js";
 import { spanOf } from "./period.js";
-import { collect, rankingListing } from "./ranking-file.js";
+import { collect, rankingListing, tableListing } from "./ranking-file.js";
 import { ranked } from "./ranking.js";
 import { amountsOf, groupsOf, labelOf } from "./stacks.js";
 import { captionOf, grandOf } from "./totals-view.js";
@@ -106,7 +106,9 @@ async function readGroupedBars({ selection, whole: { buckets } }, job) {
 
 /** @type {File} A row for each bar, and a column for each group, or else for each tenant if the chart stacks them. */
 export async function bars(answer, job) {
-  const { selection, whole } = answer;
+  const { whole } = answer;
+  // With too many groups to read, the chart has only their total.
+  const selection = { ...answer.selection, ...(whole.grand?.failure && { by: "" }) };
   const { meter, measure, by } = selection;
   const { values, columns } = by ? await readGroupedBars(answer, job) : {
     values: grandOf(whole, selection)?.values ?? [],

@@ -114,7 +114,7 @@ async function readGrand(selection, span, since, signal) {
   const { value, failure } = stepped.failure?.status === 400 ? await attempt(ask(`${wholeQuery(selection, span)}&${grouping}`)) : stepped;
   if (failure?.expiredBefore) throw failure;
   const groups = value ? groupsOf(value, selection.by.split(",")) : [];
-  return { ...amountsOf(whole), groups, hasAll: groups.length < GROUPS_MAX, exact: whole.exact && value?.exact !== false, failure };
+  return { ...amountsOf(whole), groups, hasAll: !failure && groups.length < GROUPS_MAX, exact: whole.exact && value?.exact !== false, failure };
 }
 
 /**

@@ -57,7 +57,7 @@ function meaningOf({ measure, window, buckets }, step) {
   if (measure === "new") return "An id counts once, in the bar of its earliest event ever. The total is the sum of the bars.";
   if (!window) return "The total is not the sum of the bars: an id counts in each bar in which it was seen, and once in the total.";
   const steps = window === 1 ? `its ${UNITS[step]}` : `the ${count(window)} ${UNITS[step]}s that end with it`;
-  return `Each bar counts the ids of ${steps}: ${count(buckets[buckets.length - 1].count)} in the last. The total is that of the range alone.`;
+  return `Each bar counts the ids of ${steps}: ${count(buckets[buckets.length - 1].count)} in the last. Unless you pick a bar, the total is that of the range alone.`;
 }
 
 /** @type {<Answer>(reading: Pick<Reading, "tenant" | "signal">, route: string, query?: URLSearchParams) => Promise<Answer>} */

@@ -1,7 +1,7 @@
 // Voids an id of a tenant: as an item, as a reading, or as both. Items and readings have ids of their own.
 // Invariant: only what a strong look-up has found is voided, and only after a confirmation that names it.
 
-import { request } from "./dom.js";
+import { Failure, request } from "./dom.js";
 
 const ID_CHARS_MAX = 512;
 
@@ -33,6 +33,18 @@ function whyNot(id, item, reading) {
   return `Nothing was voided: ${id} is unknown. Check the id. ${UNCHECKED}`;
 }
 
+/** @type {(kind: Kind, tenant: string, id: string) => Promise<string>} A failure must not hide that the other kind was voided. */
+async function outcomeOf(kind, tenant, id) {
+  try {
+    const answer = await post(`${ROUTES[kind]}?partial=true`, { id, tenant });
+    const [refusal] = /** @type {{errors?: {detail: string}[]}} */ (answer).errors ?? [];
+    return refusal ? `was not voided: the ${refusal.detail}` : "is voided";
+  } catch (error) {
+    if (!(error instanceof Failure)) throw error;
+    return `may not be voided. ${error.message}. It is safe to try again`;
+  }
+}
+
 /**
  * Returns what has happened, in words.
  * @param {string} tenant
@@ -55,11 +67,7 @@ export async function voidId(tenant, id, choice, offerChoice) {
   const effects = { item: "The item leaves the count and every period.", reading: `The reading leaves the totals of ${meters.join(", ")}.` };
   if (!confirm(`Void the id ${id} of ${tenant} for ever? ${chosen.map((kind) => effects[kind]).join(" ")}`)) return "Nothing was voided.";
   const outcomes = [];
-  for (const kind of chosen) {
-    const answer = await post(`${ROUTES[kind]}?partial=true`, { id, tenant });
-    const [refusal] = /** @type {{errors?: {detail: string}[]}} */ (answer).errors ?? [];
-    outcomes.push(`The ${kind} ${id} ${refusal ? `was not voided: the ${refusal.detail}` : "is voided"}.`);
-  }
+  for (const kind of chosen) outcomes.push(`The ${kind} ${id} ${await outcomeOf(kind, tenant, id)}.`);
   const kept = found.filter((kind) => !chosen.includes(kind)).map((kind) => `The ${kind} still counts.`);
   return [...outcomes, ...kept].join(" ");
 }
