@@ -67,7 +67,8 @@ def compares_like_with_like(page: Page, url: str) -> None:
     expect(page.get_by_text("Still running. Compared with 1 Feb 2025, 00:00 – 10 Feb 2025, 12:00 UTC.")).to_be_visible()
     expect(total(page)).to_have_text("4 distinct ids · ↑ +100.0% · 2 tenants · 1 Mar – 10 Mar 2025 · UTC")
     name, rows = saved(page, "Download live totals")
-    assert (name, [row[4] for row in rows]) == ("usage-distinct-2025-03-01-to-2025-03-10-so-far.csv", ["count", "1", "3"]), (name, rows)
+    assert name == "usage-distinct-2025-03-01-to-2025-03-10-so-far.csv", name
+    assert [row[4] for row in rows] == ["count", "1", "3"], rows
     for query, before in [
         ("range=last-month", "1 Jan – 31 Jan 2025"),
         ("from=2025-02-02&to=2025-03-02", "5 Jan – 1 Feb 2025"),

@@ -60,7 +60,8 @@ def voids_a_reading_and_asks_if_it_is_an_item_too(page: Page, url: str) -> None:
     choose("9", "Void both", "The item 9 is voided. The reading 9 is voided.")
     page.route("**/readings/voids?*", lambda route: route.fulfill(status=503), times=1)
     choose("10", "Void both", "The item 10 is voided. The reading 10 may not be voided.")
-    for name, as_item, as_reading in [("7", "voided", "counted"), ("8", "counted", "voided"), ("9", "voided", "voided")]:
+    states = [("7", "voided", "counted"), ("8", "counted", "voided"), ("9", "voided", "voided")]
+    for name, as_item, as_reading in states:
         submit(page, "Is an id counted?", name, f"As a reading, {name} is {as_reading}")
         expect(page.get_by_text(f"As an item, {name} is {as_item}")).to_be_visible()
 

@@ -126,7 +126,7 @@ impl CommittedState {
         self.totals.reading_ids
     }
 
-    /// Whether any reading may be [provisional](GroupName::is_provisional).
+    /// Whether any reading may be [provisional](headcount_model::ReadingBatch::has_provisional).
     pub fn has_provisional(&self) -> bool {
         self.has_provisional
     }

@@ -169,8 +169,8 @@ impl Quotas {
     pub(crate) fn are_stored(&self, store: &DiskReader) -> bool {
         let stored = || {
             let mut hashes = HashSet::new();
-            for group in store.snapshot().ok()?.readings {
-                hashes.extend(group.ok()?.hashes);
+            for batch in store.snapshot().ok()?.readings {
+                hashes.extend(batch.ok()?.iter().map(|(_, row)| row.hash));
             }
             Some(hashes)
         };

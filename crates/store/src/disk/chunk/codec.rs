@@ -14,7 +14,7 @@
 //! | | precedes the unit, as it does if tenants share the chunk and its times do not ascend |
 //! | revisions | for each row |
 //! | counts | for each row, zigzag-encoded. A line that is a first version has 0, and counts 1 |
-//! | amounts | their length in bytes, then the [packed amounts](super::amounts) of each row |
+//! | amounts | their length in bytes, then each row's [amounts](headcount_model::amounts) |
 //! | dimensions | a [column](super::dimensions) for each name: its length in bytes, the number of |
 //! | | its texts, the texts, and an index of them for each row that has the dimension. |
 //! | | Values that rarely repeat have one text per row instead, and no indexes |

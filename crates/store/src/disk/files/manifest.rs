@@ -120,7 +120,7 @@ pub(crate) struct Manifest {
     /// Like `derived`, for [lines](crate::disk::engine::migrations::first_lines); `None` if the
     /// store has none.
     pub(crate) lines_derived: Option<u64>,
-    /// Whether readings may be [provisional](headcount_model::GroupName::is_provisional). It is set
+    /// Whether readings may be provisional. It is set
     /// before the first one is written. Implies `has_deletions`.
     pub(crate) has_provisional: bool,
     /// Whether the store may have a horizon. Set before the first is written. Implies
