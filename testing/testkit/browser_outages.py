@@ -81,7 +81,7 @@ def opens_a_tenant_during_an_outage(page: Page) -> None:
     print("stop", flush=True)
     expect(page.locator("#connection")).to_have_text("No connection. Values are old.", timeout=PROMPT_MS)
     page.get_by_role("link", name="acme").click()
-    expect(page.locator(".trouble")).to_contain_text("This page tries again.")
+    expect(page.locator("main .trouble")).to_contain_text("This page tries again.")
     print("start", flush=True)
     expect(page.locator(".lead")).to_contain_text("12 sum of tokens", timeout=PROMPT_MS)
     page.go_back()
