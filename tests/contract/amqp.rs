@@ -134,9 +134,12 @@ impl Cluster {
         self.announcer.take();
     }
 
+    /// A coordinator that knows every counter of these tests, but names none. So no counter waits
+    /// for another one, and none suspects that batches passed it by.
     fn announce_coordinator(&self) -> Presence {
         let itself = || Announcement {
             role: Role::Coordinator,
+            former: ["c1", "c2", "c4"].map(str::to_owned).into(),
             ..Announcement::default()
         };
         Presence::start(self.options.clone(), "k".to_owned(), Arc::new(itself))

@@ -38,15 +38,22 @@ pub async fn with_history(cluster: &Cluster, log: &AmqpLog) -> Store {
 
 /// Waits until the queue contains only the generation that the store remembers.
 async fn renewed(cluster: &Cluster, counter: &mut Counter) {
+    renewed_among(cluster, counter, 1).await;
+}
+
+/// Waits until the store's generation is one of at most `messages_max` messages in the queue.
+async fn renewed_among(cluster: &Cluster, counter: &mut Counter, messages_max: usize) {
     counter.consumes().await;
     let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         let messages = messages(cluster).await;
         let kept = counter.store_status.lock().generation;
-        match (kept, &messages[..]) {
-            (Some(kept), [only]) if kept.is_placed && holds(only, kept) => return,
-            other => assert!(Instant::now() < deadline, "{other:?}"),
+        let is_queued = |kept| messages.iter().any(|message| holds(message, kept));
+        let placed = kept.filter(|kept| kept.is_placed);
+        if messages.len() <= messages_max && placed.is_some_and(is_queued) {
+            return;
         }
+        assert!(Instant::now() < deadline, "{kept:?} in {messages:?}");
         counter.stays_quiet(Duration::from_millis(50)).await;
     }
 }
@@ -413,5 +420,7 @@ async fn more_sentinels_than_a_reader_takes_do_not_end_renewals() {
         assert!(Instant::now() < deadline, "the generation stays");
         counter.stays_quiet(Duration::from_millis(50)).await;
     }
-    renewed(&cluster, &mut counter).await;
+    // The last sentinel stays while its batches are expected. A quorum queue may also requeue
+    // others, whose acks were still pending when the reader left. The next renewal removes those.
+    renewed_among(&cluster, &mut counter, 999).await;
 }
