@@ -1,7 +1,8 @@
 //! The alerts of `deploy/prometheus-rules.yml` in a real Prometheus: each one fires while its state
 //! lasts, and none in a healthy cluster.
 //!
-//! Invariant: the rules are the published ones, except that they don't wait before they fire.
+//! Invariant: the rules are the published ones, except that they don't wait before they fire, and
+//! that they allow only [`STARTS_MAX`] starts.
 
 use std::fs;
 use std::io::Write;
@@ -14,7 +15,7 @@ use tempfile::TempDir;
 
 use crate::broker::{Broker, PASSWORD, USER};
 use crate::cluster::{Cluster, Setup};
-use crate::node::{ApiResponse, Node, client_builder, free_address, items, run};
+use crate::node::{ApiResponse, Node, client_builder, free_address, headcount, items, run};
 use crate::process::Process;
 use crate::tcp_proxy::Forwarding;
 use crate::{amqp, ports, wait};
@@ -25,6 +26,8 @@ use headcount_runtime::clock::now_ms;
 use headcount_testkit::certificate::Certificate;
 
 const RULES: &str = include_str!("../../../deploy/prometheus-rules.yml");
+/// Replaces the threshold of `HeadcountEpochsMany`, which would take a day of restarts.
+const STARTS_MAX: u64 = 10;
 
 /// A Prometheus that watches the nodes of a cluster.
 pub(crate) struct Prometheus {
@@ -50,7 +53,9 @@ impl Prometheus {
             .lines()
             .filter(|line| !line.trim().starts_with("for: "));
         let rules: Vec<&str> = rules.collect();
-        fs::write(dir.path().join("rules.yml"), rules.join("\n")).expect("written");
+        let threshold = format!("epochs > {STARTS_MAX}");
+        let rules = rules.join("\n").replace("epochs > 450000", &threshold);
+        fs::write(dir.path().join("rules.yml"), rules).expect("written");
         let config = format!(
             "global:\n  scrape_interval: 250ms\n  scrape_timeout: 250ms\n  \
              evaluation_interval: 250ms\n\
@@ -232,6 +237,42 @@ async fn an_old_backup_raises_an_alert_until_the_next_one() {
     let made = run(&["backup", "--url", node.url(), "--to", &to]);
     assert!(made.status.success(), "{}", made.stderr);
     prometheus.is_quiet().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_was_stopped_raises_an_alert_until_it_follows_again() {
+    let data = TempDir::new().expect("made");
+    let backup = TempDir::new().expect("made");
+    for marker in ["last", "followed"] {
+        let an_hour_ago = format!(".{marker}-backup-{}", now_ms() - 3_600_000);
+        fs::write(data.path().join(an_hour_ago), "").expect("written");
+    }
+    let node = Node::start_in(data.path(), &[]);
+    let address = node.url().trim_start_matches("http://").to_owned();
+    let http = client_builder().build().expect("a client");
+    let prometheus = Prometheus::watch_at(vec![address], http).await;
+    prometheus.fires(&["HeadcountFollowerBehind"]).await;
+    let mut follow = headcount();
+    follow.args(["backup", "--follow", "--url", node.url(), "--to"]);
+    follow.arg(backup.path().join("followed"));
+    let _follower = Process::start("follower", follow, backup.path());
+    prometheus.is_quiet().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_starts_that_took_a_post_raise_an_alert() {
+    let data = TempDir::new().expect("made");
+    for start in 0..=STARTS_MAX {
+        let node = Node::start_in(data.path(), &[]);
+        let post = node.request(reqwest::Method::POST, "/items");
+        let answer = ApiResponse::of(post.json(&items("asd", start, 1))).await;
+        assert_eq!(answer.status, 200, "{}", answer.text);
+    }
+    let node = Node::start_in(data.path(), &[]);
+    let address = node.url().trim_start_matches("http://").to_owned();
+    let http = client_builder().build().expect("a client");
+    let prometheus = Prometheus::watch_at(vec![address], http).await;
+    prometheus.fires(&["HeadcountEpochsMany"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
