@@ -90,7 +90,15 @@ fn close(cluster: &mut Cluster, books: &Path, flags: &str) -> i64 {
     let books = books.display();
     let url = cluster.coordinator(0).process.url();
     let command = format!("close {books} --url {url} --json --retry-for-s 2min {flags}");
-    let ran = run(&Vec::from_iter(command.split(' ')));
+    // At times, the random load leaves a short period without any model.
+    let ran = wait::until_blocking("a period with a model", || {
+        let ran = run(&Vec::from_iter(command.split(' ')));
+        if ran.stderr.contains("no tenant has the dimension") {
+            Err(ran.stderr)
+        } else {
+            Ok(ran)
+        }
+    });
     assert!(ran.status.success(), "{}", ran.stderr);
     let value = |total: &str| {
         let total: Value = serde_json::from_str(total).unwrap();

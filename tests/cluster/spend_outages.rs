@@ -16,7 +16,7 @@ use crate::{lock_owner, wait};
 use headcount_testkit::certificate::Certificate;
 
 const UNAVAILABLE: &str = "headcount_spends_unavailable";
-const CAUSES: [&str; 4] = ["orphan", "limit", "alarm", "advertise-url"];
+const CAUSES: [&str; 4] = ["exclusive", "limit", "alarm", "advertise-url"];
 
 async fn start(setup: Setup) -> Cluster {
     Cluster::start(setup.counters(&["c1"]).coordinators(2)).await
@@ -63,13 +63,12 @@ async fn outage_clears(cluster: &mut Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_orphaned_lock_shows_and_alerts_until_it_is_deleted() {
+async fn a_foreign_queue_of_the_locks_name_shows_and_alerts_until_it_is_deleted() {
     let mut cluster = start(Setup::new()).await;
     let prometheus = Prometheus::watch(&mut cluster).await;
-    // To coordinators, a silent owner looks like an owner on a lost broker node.
     let queue = Cluster::SPEND_LOCK;
     let _owner = lock_owner::hold(&cluster.amqp_url(), &[queue]).await;
-    outage_shows(&mut cluster, "orphan").await;
+    outage_shows(&mut cluster, "exclusive").await;
     let alerts = ["HeadcountSpendsUnavailable", "HeadcountSpendsFailing"];
     prometheus.fires(&alerts).await;
     cluster.vhost.delete_queue(cluster.broker.node(0), queue);

@@ -161,15 +161,19 @@ async fn a_backup_through_a_counter_is_not_restored_open() {
     let url = format!("--url={}", cluster.counter("c1").process.url());
     let secret = format!("--cluster-secret-file={}", cluster.secret());
     let [backup, data] = ["backup", "data"].map(path);
-    run(&["backup", &url, &secret, "--to", &backup]);
-    run(&["restore", "--from", &backup, "--data-dir", &data]);
+    wait::until_blocking("a backup of the new counter", || {
+        let made = run(&["backup", &url, &secret, "--to", &backup]);
+        made.status.success().ok_or(made.stderr)
+    });
+    let restored = run(&["restore", "--from", &backup, "--data-dir", &data]);
+    assert!(restored.status.success(), "{restored:?}");
     let mut serve = headcount();
     let refused = process::run(
         serve.args(["serve", "--listen=127.0.0.1:0", "--data-dir", &data]),
         "",
     );
     assert!(
-        refused.stderr.contains("a service with API keys"),
+        refused.stderr.contains("this service had API keys"),
         "{refused:?}"
     );
 }

@@ -292,7 +292,7 @@ fn admitted(heard: &Heard) -> Vec<&Announcement> {
 /// Whether a counter began empty after a backup was taken, and still waits for a history. Its data
 /// comes from the same posts that wait in a restored counter's queue, so it is no other history.
 fn has_only_its_queue(node: &Announcement, taken_at_ms: Option<u64>) -> bool {
-    // A counter learns the id of its service only from a complete counter.
+    // A counter that could have copied an older peer has learned that peer's id.
     let id = node.services.first().and_then(|claim| claim.service.name());
     let is_younger = id.is_some_and(|id| Some(id.began_at_ms()) > taken_at_ms);
     is_younger && !node.complete && backup_ms(node).is_none()
