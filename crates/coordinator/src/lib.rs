@@ -122,11 +122,6 @@ impl Coordinator {
         }
     }
 
-    /// Whether the startup read has succeeded.
-    pub fn is_started(&self) -> bool {
-        self.inner.reader.is_started()
-    }
-
     /// Why default reads are not exact at the moment, as far as this coordinator knows.
     pub fn doubt(&self) -> Option<ReadDoubt> {
         self.inner.reader.doubt()

@@ -142,11 +142,6 @@ impl PartitionedCoordinator {
         self.partitioning.all().zip(&*self.parts)
     }
 
-    /// Whether the startup read of every partition has succeeded.
-    pub fn is_started(&self) -> bool {
-        self.parts.iter().all(Coordinator::is_started)
-    }
-
     /// Whether the posts of some partition wait, because other coordinators may not have heard of
     /// this one.
     pub fn delays_posts(&self) -> bool {

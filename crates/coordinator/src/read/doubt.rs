@@ -10,7 +10,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::{Consistency, Read, ReadDeadlines, ReadError, ReadOptions, Reader};
-use crate::LogOutage;
 use crate::membership::condition::Condition;
 use crate::membership::member::Member;
 use crate::membership::members::MemberSet;
@@ -31,7 +30,7 @@ pub enum ReadDoubt {
     /// The startup read has not succeeded.
     NotStarted,
     /// No barrier can be appended.
-    Log(LogOutage),
+    Log,
     /// No counter that can vouch for all posts has passed the last probe's barrier in time.
     NoRound,
     /// No counter had all batches that the last probe required.
@@ -44,7 +43,7 @@ impl Reader {
             return Some(ReadDoubt::NotStarted);
         }
         let outage = self.writer.admission.lock().log.outage();
-        outage.map(ReadDoubt::Log).or_else(|| *self.probed.lock())
+        outage.map_or_else(|| *self.probed.lock(), |_| Some(ReadDoubt::Log))
     }
 
     /// Whether waiting would not make an answer exact.

@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use super::*;
-use crate::{AcceptLossError, Consistency, Fatal, MaintainOptions, ReadError, WriteError};
+use crate::{
+    AcceptLossError, Consistency, Fatal, MaintainOptions, ReadDoubt, ReadError, WriteError,
+};
 use headcount_rpc::messages::Loss;
 
 const TIMEOUT: Duration = Duration::from_millis(100);
@@ -38,7 +40,7 @@ async fn the_start_read_is_repeated_until_it_succeeds_while_posts_are_taken() {
     world.counters[1].set(Mode::Answers);
     let started = tokio::time::timeout(SOON, starting).await;
     started.expect("soon").expect("ends");
-    assert!(world.coordinator.is_started());
+    assert_ne!(world.coordinator.doubt(), Some(ReadDoubt::NotStarted));
     assert_eq!(world.count(Consistency::Session).await, Ok((1, true)));
 }
 
@@ -51,7 +53,7 @@ async fn the_tasks_beside_end_when_the_coordinator_is_closed() {
     world.coordinator.close();
     let both = async { tokio::join!(starting, tending) };
     tokio::time::timeout(SOON, both).await.expect("they end");
-    assert!(!world.coordinator.is_started());
+    assert_eq!(world.coordinator.doubt(), Some(ReadDoubt::NotStarted));
 }
 
 #[tokio::test]
