@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::json;
 use utoipa::openapi::RefOr;
 use utoipa::openapi::schema::{
-    AnyOfBuilder, ArrayBuilder, KnownFormat, ObjectBuilder, Schema, SchemaFormat, Type,
+    AnyOfBuilder, ArrayBuilder, KnownFormat, ObjectBuilder, Schema, SchemaFormat, SchemaType, Type,
 };
 use utoipa::{PartialSchema, ToSchema};
 
@@ -144,7 +144,7 @@ impl PartialSchema for ReserveBody {
         let mut schema = SpendBody::schema();
         if let RefOr::T(Schema::Object(reservation)) = &mut schema {
             let seconds = ObjectBuilder::new()
-                .schema_type(Type::Number)
+                .schema_type(SchemaType::from_iter([Type::Number, Type::Null]))
                 .format(Some(SchemaFormat::KnownFormat(KnownFormat::Double)))
                 .exclusive_minimum(Some(0))
                 .maximum(Some(RELEASE_AFTER_MAX_S))
