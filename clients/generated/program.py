@@ -44,6 +44,7 @@ readings = [
 call(meters.post_readings, api.ReadingOrReadings(readings))
 limits = [{"meter": "calls", "max": 5, "from": "2025-05-01"}]
 call(meters.post_spend, make(api.SpendBody, "spent", time=NOON, values={"calls": 2}, limits=limits))
+call(meters.post_reserve, make(api.ReserveBody, "held", time=NOON, values={"calls": 1}, limits=limits))
 call(taking_back.post_voids, api.ItemOrItems([make(api.Item, "void")]))
 call(taking_back.post_reading_voids, api.ItemOrItems(make(api.SingleItem, "void")))
 call(items.post_events, api.EventOrEvents([make(api.Event, "old", time="1970-01-01T00:00:00Z")]))

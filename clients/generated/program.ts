@@ -45,6 +45,7 @@ async function post(): Promise<void> {
   await call(meters.postReadings({ readingOrReadings: readings }));
   const limits = [{ meter: "calls", max: 5, from: "2025-05-01" }];
   await call(meters.postSpend({ spendBody: { id: "spent", tenant, time, values: { calls: 2 }, limits } }));
+  await call(meters.postReserve({ reserveBody: { id: "held", tenant, time, values: { calls: 1 }, limits } }));
   await call(takingBack.postVoids({ itemOrItems: [{ id: "void", tenant }] }));
   await call(takingBack.postReadingVoids({ itemOrItems: { id: "void", tenant } }));
   await call(items.postEvents({ eventOrEvents: [{ id: "old", tenant, time: "1970-01-01T00:00:00Z" }] }));

@@ -93,8 +93,9 @@ def plain(value):
 def test_what_is_posted_is_read(session):
     _, responses, answers = session
     posts = [answer for response, answer in zip(responses, answers) if response.request.content]
-    assert [post.get("accepted") for post in posts] == [1, 3, 1, 3, 1, 2, None, 1, 1, None], posts
+    assert [post.get("accepted") for post in posts] == [1, 3, 1, 3, 1, 2, None, None, 1, 1, None], posts
     assert posts[6]["limits"] == [{"total": "2", "remaining": "3", "exceeded": False}]
+    assert posts[7]["limits"] == [{"total": "3", "remaining": "2", "exceeded": False}]
     count, usage, cost, tokens, most, large, _, counts, _ = answers[len(posts) :][: len(READS)]
     assert (count["count"], usage["total"]) == (6, 3)
     assert (cost["total"], tokens["total"], large["total"]) == ("3.5125", "820", str(2**53 + 1))
@@ -139,7 +140,9 @@ def test_go_has_64_bits_for_amounts_times_revisions_and_dimensions(tmp_path: Pat
     generate("go", tmp_path, f"models,apis,{ONLY_CODE}")
     sources = {path.stem: path.read_text() for path in (tmp_path / "client").glob("*.go")}
     assert [name for name, source in sources.items() if "float32" in source.lower()] == []
-    for model in "event_time", "reading_values_value", "spend_body_limits_inner_max", "spend_body_limits_inner_from":
+    # Spends and reservations share their limits' models, which the generator names after the first of the two.
+    limit = "reserve_body_limits_inner"
+    for model in "event_time", "reading_values_value", f"{limit}_max", f"{limit}_from":
         assert "Float64 *float64" in sources[f"model_{model}"], model
     for model in "reading_revision", "reading_dimensions_value":
         assert "Int64 *int64" in sources[f"model_{model}"], model
