@@ -46,6 +46,13 @@ impl Prometheus {
         Self::watch_at(nodes.collect(), cluster.http.clone()).await
     }
 
+    /// The same for a single node.
+    async fn watch_node(node: &Node) -> Self {
+        let address = node.url().trim_start_matches("http://").to_owned();
+        let http = client_builder().build().expect("a client");
+        Self::watch_at(vec![address], http).await
+    }
+
     /// The same for the nodes at these addresses.
     async fn watch_at(nodes: Vec<String>, http: Client) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
@@ -229,9 +236,7 @@ async fn an_old_backup_raises_an_alert_until_the_next_one() {
     let two_days_ago = format!(".last-backup-{}", now_ms() - 2 * 86_400_000);
     fs::write(data.path().join(two_days_ago), "").expect("written");
     let node = Node::start_in(data.path(), &[]);
-    let address = node.url().trim_start_matches("http://").to_owned();
-    let http = client_builder().build().expect("a client");
-    let prometheus = Prometheus::watch_at(vec![address], http).await;
+    let prometheus = Prometheus::watch_node(&node).await;
     prometheus.fires(&["HeadcountBackupOld"]).await;
     let to = backup.path().display().to_string();
     let made = run(&["backup", "--url", node.url(), "--to", &to]);
@@ -248,9 +253,7 @@ async fn a_follower_that_was_stopped_raises_an_alert_until_it_follows_again() {
         fs::write(data.path().join(an_hour_ago), "").expect("written");
     }
     let node = Node::start_in(data.path(), &[]);
-    let address = node.url().trim_start_matches("http://").to_owned();
-    let http = client_builder().build().expect("a client");
-    let prometheus = Prometheus::watch_at(vec![address], http).await;
+    let prometheus = Prometheus::watch_node(&node).await;
     prometheus.fires(&["HeadcountFollowerBehind"]).await;
     let mut follow = headcount();
     follow.args(["backup", "--follow", "--url", node.url(), "--to"]);
@@ -269,9 +272,7 @@ async fn many_starts_that_took_a_post_raise_an_alert() {
         assert_eq!(answer.status, 200, "{}", answer.text);
     }
     let node = Node::start_in(data.path(), &[]);
-    let address = node.url().trim_start_matches("http://").to_owned();
-    let http = client_builder().build().expect("a client");
-    let prometheus = Prometheus::watch_at(vec![address], http).await;
+    let prometheus = Prometheus::watch_node(&node).await;
     prometheus.fires(&["HeadcountEpochsMany"]).await;
 }
 
@@ -326,8 +327,7 @@ fn publish_a_fork(cluster: &Cluster, counter: &str) {
 async fn callers_that_give_up_on_their_spends_raise_an_alert() {
     let node = Node::start(&[]);
     let address = node.url().trim_start_matches("http://");
-    let http = client_builder().build().expect("a client");
-    let prometheus = Prometheus::watch_at(vec![address.to_owned()], http).await;
+    let prometheus = Prometheus::watch_node(&node).await;
     prometheus.is_quiet().await;
     for _ in 0..60 {
         let mut caller = TcpStream::connect(address).expect("connected");
