@@ -30,7 +30,7 @@ pub struct Results {
     pub started: String,
     /// Duration in seconds, without building.
     pub seconds: u64,
-    /// For each work that was measured again later: by which command, when, from which commit, and
+    /// For each work that was measured again later: by which command, at which commit, and
     /// how that run's machine differed from `machine`.
     #[serde(default)]
     pub updates: BTreeMap<String, String>,
@@ -90,7 +90,6 @@ impl Results {
         let Self {
             machine,
             command,
-            started,
             commit,
             mut runs,
             ..
@@ -101,7 +100,7 @@ impl Results {
         let is_kept = |run: &Measured| kept.iter().any(|work| work == run.work());
         self.runs.retain(is_kept);
         runs.retain(|new| !is_kept(new));
-        let mut origin = format!("`{command}` on {started} (UTC) from commit `{commit}`");
+        let mut origin = format!("`{command}` at commit `{commit}`");
         // A tool that the later run lacked had no part in its figures.
         let differs = |fact: &&(String, String)| fact.1 != ABSENT && !self.machine.contains(fact);
         let differences = list_facts(machine.iter().filter(differs));

@@ -62,7 +62,7 @@ fn machine(results: &Results) -> String {
         results.commit
     );
     for later in BTreeSet::from_iter(results.updates.values()) {
-        text += &format!("Some rows are from {later}.\n");
+        text += &format!("These rows have other conditions: {later}.\n");
     }
     text
 }
