@@ -45,8 +45,9 @@ use headcount_rpc::messages::{
     Message, QueryOutcome, Request, SNAPSHOT_PATH, STATUS_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
-    Answer, Answering, Answers, CountsQuery, ERASURE_TIMEOUT, ErasureReply, ErasureRequest, Peer,
-    Query, QueryError, ReadRequirement, Replica, SnapshotStream, Status, Subject,
+    Answer, Answering, Answers, CountsQuery, ERASURE_TIMEOUT, ErasureReply, ErasureRequest,
+    LISTING_TIME_MAX, Peer, Query, QueryError, ReadRequirement, Replica, SnapshotStream, Status,
+    Subject,
 };
 
 /// How long a request continues when its caller is gone, because another counter was faster.
@@ -268,6 +269,13 @@ impl RemoteCounter {
         requirement: &ReadRequirement,
         wait: Duration,
     ) -> Result<Answer<Q::Value>, RequestFailure> {
+        // Callers that cannot wait for a long position have a deadline of their own.
+        let listing = if requirement.whole_position {
+            LISTING_TIME_MAX
+        } else {
+            Duration::ZERO
+        };
+        let answer_timeout = wait + Q::WORK_TIME_MAX + listing + ANSWER_GRACE;
         let requirement = ReadRequirement {
             wait,
             ..requirement.clone()
@@ -281,9 +289,8 @@ impl RemoteCounter {
         )]
         tokio::spawn(async move {
             let _permit = permit;
-            let wait = wait + Q::WORK_TIME_MAX;
             let result = tokio::select! {
-                result = address.fetch(Q::PATH, sent, wait + ANSWER_GRACE) => result,
+                result = address.fetch(Q::PATH, sent, answer_timeout) => result,
                 () = async { answer.closed().await; sleep(ABANDONED_GRACE).await } => return,
             };
             let _ = answer.send(result);

@@ -28,7 +28,7 @@ pub use erasure::{
     TakenBack,
 };
 pub use error::QueryError;
-pub use long_position::comes_to_hold;
+pub use long_position::{LISTING_TIME_MAX, comes_to_hold, listing_time};
 pub use messages::spend::{ForwardError, SpendForwarder};
 pub use queries::*;
 pub use query::{Counted, Grouping, Query, SCAN_TIME_MAX, Share, Subject};

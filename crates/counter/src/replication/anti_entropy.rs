@@ -18,6 +18,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 use super::barriers::{Barriers, NoBarrier};
+use super::peer_position::ask_position;
 use crate::LocalCounter;
 use crate::catch_up::{CatchUpAction, Holding, PeerInfo, next, notice};
 use crate::snapshot::{SnapshotDecoder, SnapshotError};
@@ -53,7 +54,7 @@ pub struct AntiEntropyOptions {
     pub incomplete_interval: Duration,
     /// Interval at which a complete counter compares itself with its peers.
     pub complete_interval: Duration,
-    /// Timeout for a peer to report what it holds.
+    /// Timeout for a peer to report what it holds, if its position is short.
     pub ask_timeout: Duration,
     /// Timeout for the next bytes of a snapshot.
     pub snapshot_idle_timeout: Duration,
@@ -207,6 +208,9 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         // Read this first: a loss that is reported later requires a round of its own.
         let losses = self.own.losses();
         let views = self.ask_peers(None).await;
+        // A peer that has restarted lists its whole position, for which it may have lacked time.
+        let has_answered = |name: &String| views.iter().any(|view| view.name == *name);
+        self.compared.retain(|name, _| has_answered(name));
         let own = self.own_holding(&named_by(&views));
         let Some(noticed) = notice(&own, &views) else {
             let compared = views.into_iter().map(|view| (view.name, view.revision));
@@ -368,9 +372,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
                 wait,
                 ..ReadRequirement::whole()
             };
-            let answer =
-                tokio::time::timeout(wait + self.options.ask_timeout, peer.coverage(&requirement));
-            let coverage = answer.await.ok()?.ok()?;
+            let coverage = ask_position(&**peer, &requirement, self.options.ask_timeout).await?;
             Some(PeerInfo {
                 name: peer.name().to_owned(),
                 barrier: coverage.barriers,

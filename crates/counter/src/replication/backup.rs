@@ -12,6 +12,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::barriers::NoBarrier;
 use super::peer::stream;
+use super::peer_position::ask_position;
 use crate::task::control::{Command, ControlError, CounterControl};
 use crate::{Distrust, LocalCounter, Peers};
 use headcount_replication::{BatchId, Requirement};
@@ -36,7 +37,7 @@ pub type PassBarriers =
 /// Returns the batches that the counter has heard to be confirmed, and lacks.
 pub type Lacking = Arc<dyn Fn() -> Requirement + Send + Sync>;
 
-/// Timeout for a peer to report its position.
+/// Timeout for a peer to apply a barrier, and then to report a short position.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for the counter to get batches that it knows of.
@@ -153,11 +154,11 @@ impl<R: StoreReader> Backups<R> {
         let peers = (self.peers)();
         let asked = peers
             .iter()
-            .map(|peer| tokio::time::timeout(2 * PEER_TIMEOUT, peer.coverage(&after)));
+            .map(|peer| ask_position(&**peer, &after, PEER_TIMEOUT));
         let mut batches = Requirement::default();
         let mut doubt = (self.distrust)(self.counter.name());
         for (peer, answer) in peers.iter().zip(join_all(asked).await) {
-            let Ok(Ok(compared)) = answer else {
+            let Some(compared) = answer else {
                 continue;
             };
             doubt.take_if(|_| compared.is_full() && (self.distrust)(peer.name()).is_none());

@@ -7,3 +7,4 @@ pub(crate) mod backup;
 pub(crate) mod barriers;
 pub(crate) mod handover;
 pub(crate) mod peer;
+mod peer_position;

@@ -25,6 +25,7 @@ use headcount_store::memory::{MemoryReader, MemoryStore};
 
 mod backups;
 mod healing;
+mod long_position;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
