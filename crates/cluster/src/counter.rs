@@ -203,15 +203,14 @@ fn learn_service(
     origin: Option<watch::Sender<Origin>>,
     store_status: Arc<dyn Fn() -> StoreStatus + Send + Sync>,
 ) -> impl Fn(&Nodes) + Send {
+    let started = Instant::now();
     move |nodes| {
         let (Some(origin), status) = (&origin, store_status()) else {
             return;
         };
-        let admitted =
-            amqp::claims(nodes).filter(|claim| !claim.arriving && claim.service.name().is_some());
-        if let Some(oldest) = admitted.min_by_key(|claim| claim.service.name()) {
+        if let Some(oldest) = amqp::oldest_service(nodes, status.complete, started.elapsed()) {
             origin.send_if_modified(|own| {
-                !ServiceClaim::of(own, status).arriving && own.service.learn(&oldest.service)
+                !ServiceClaim::of(own, status).arriving && own.service.learn(oldest)
             });
         }
     }

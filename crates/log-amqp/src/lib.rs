@@ -51,8 +51,8 @@ pub use options::{
 };
 pub use peers::{
     AcrossPartitions, Announcement, Confirmed, ConflictDetector, ExpectedBatches, HeardNode, Nodes,
-    Role, ServiceClaim, Witnesses, cannot_complete, claims, confirmed, may_be_bypassed,
-    not_reached, running_service,
+    Role, ServiceClaim, Witnesses, cannot_complete, confirmed, may_be_bypassed, not_reached,
+    oldest_service, running_service,
 };
 pub use publish::publisher::AmqpLog;
 pub use publish::state::{AmqpRole, LogStatus, Rename};

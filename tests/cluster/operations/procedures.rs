@@ -7,7 +7,6 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use headcount_testkit::docs;
 use headcount_testkit::private::write_private;
@@ -271,9 +270,7 @@ async fn a_restored_counter_continues_with_a_broker_that_kept_its_data() {
         cluster.destroy_disk(name);
     }
     restore(&cluster, &to, "c1");
-    // For three seconds, the coordinator still relays the lost counters' service. An empty counter
-    // that learns it could have copied them, and the backup would need `--adopt`.
-    tokio::time::sleep(Duration::from_secs(5)).await;
+    // At once, while the coordinator still relays the service of the lost counters.
     for name in ["c1", "c2", "c3"] {
         cluster.counter(name).process.restart();
     }

@@ -15,5 +15,5 @@ pub use announcement::{
 pub use conflicts::ConflictDetector;
 pub use expected::ExpectedBatches;
 pub use seniority::{cannot_complete, may_be_bypassed};
-pub use service::{AcrossPartitions, claims, running_service};
+pub use service::{AcrossPartitions, oldest_service, running_service};
 pub use witnesses::Witnesses;

@@ -29,8 +29,24 @@ fn present(nodes: &Nodes) -> impl Iterator<Item = &Announcement> {
 }
 
 /// Returns the unexpired claims in `nodes`, whether made by counters or relayed by coordinators.
-pub fn claims(nodes: &Nodes) -> impl Iterator<Item = &ServiceClaim> {
+pub(crate) fn claims(nodes: &Nodes) -> impl Iterator<Item = &ServiceClaim> {
     present(nodes).flat_map(|node| &node.services)
+}
+
+/// The oldest service among the admitted counters, whose id a counter adopts. `uptime` is that of
+/// the counter.
+///
+/// A counter that has just started ignores relays while it is not `complete`. They may come from
+/// lost counters that it replaces, and their id would suggest that it has copied their data.
+pub fn oldest_service(nodes: &Nodes, complete: bool, uptime: Duration) -> Option<&Service> {
+    // A claim ages once in the coordinator, and again in the relay.
+    let takes_relays = complete || uptime >= 2 * CLAIM_AGE_MAX;
+    let heard = present(nodes).filter(|node| takes_relays || node.role == Role::Counter);
+    heard
+        .flat_map(|node| &node.services)
+        .filter(|claim| !claim.arriving && claim.service.name().is_some())
+        .map(|claim| &claim.service)
+        .min_by_key(|service| service.name())
 }
 
 /// The ids of the admitted and complete counters, if any is heard. A counter that lost its disk has
