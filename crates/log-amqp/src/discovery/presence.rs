@@ -3,14 +3,14 @@
 //! Invariant: the latest announcements are kept during a broker outage.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use lapin::options::{BasicAckOptions, BasicPublishOptions};
 use lapin::types::ShortString;
-use lapin::{Channel, Connection, Consumer};
+use lapin::{Channel, Consumer};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, sleep};
@@ -45,8 +45,6 @@ pub struct Presence {
     pub(crate) life: Option<u64>,
     /// A notification causes an announcement.
     pub(crate) spend_claim: watch::Sender<SpendClaim>,
-    /// The connection that publishes the announcements.
-    pub(crate) announcing: watch::Sender<Weak<Connection>>,
 }
 
 /// What the spend lock adds to this node's announcements.
@@ -74,7 +72,6 @@ impl Presence {
             announce,
             heard_peers,
             spend_claim: presence.spend_claim.subscribe(),
-            connection: presence.announcing.clone(),
         };
         let announcing = announce_always(options, announcer, presence.alarm.clone());
         let announcing = supervisor.spawn(Task::Announcer, announcing);
@@ -120,7 +117,6 @@ impl Presence {
             options,
             life,
             spend_claim: watch::Sender::default(),
-            announcing: watch::Sender::default(),
         };
         (presence, heard_peers)
     }
@@ -177,7 +173,6 @@ struct Announcer {
     announce: Arc<dyn Fn() -> Announcement + Send + Sync>,
     heard_peers: HeardPeers,
     spend_claim: watch::Receiver<SpendClaim>,
-    connection: watch::Sender<Weak<Connection>>,
 }
 
 async fn announce_always(
@@ -189,8 +184,6 @@ async fn announce_always(
     loop {
         let mut link = dialer.dial().await;
         let mut broker = Broker::new(Arc::clone(&options), &link);
-        let connection = Arc::downgrade(&link.connection);
-        announcer.connection.send_replace(connection);
         let announced = async {
             let here = cluster_probe::check(&mut broker, OnSilence::Ignore).await?;
             // A node with a conflicting layout must stay silent. Other nodes would treat it as a
@@ -204,10 +197,14 @@ async fn announce_always(
                 announced = announcer.announce_until_lost(&mut broker, &mut dialer) => announced,
                 () = isolated => Ok(()),
                 () = cut_off => Ok(()),
-                () = report_alarms(&mut link, &alarm) => Ok(()),
             }
         };
-        if let Err(error) = announced.await {
+        // Also during the checks above, which publish, and so wait for an alarm to end.
+        let ended = tokio::select! {
+            ended = announced => ended,
+            () = report_alarms(&mut link, &alarm) => Ok(()),
+        };
+        if let Err(error) = ended {
             dialer.note_failure(&error);
         }
         alarm.send_replace(false);

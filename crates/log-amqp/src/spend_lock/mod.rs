@@ -14,11 +14,10 @@ mod rivals;
 mod silence;
 mod state;
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use lapin::Connection;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -58,7 +57,7 @@ struct Shared {
     life: Option<u64>,
     nodes: watch::Receiver<Arc<Nodes>>,
     listening: watch::Receiver<Option<Instant>>,
-    announcing: watch::Receiver<Weak<Connection>>,
+    alarm: watch::Receiver<bool>,
     claim: watch::Sender<SpendClaim>,
     state: Mutex<SpendLockState>,
     /// Tells the keeper that `state` has work.
@@ -88,7 +87,7 @@ impl SpendLock {
             life: presence.life,
             nodes: presence.nodes(),
             listening: presence.listening_since(),
-            announcing: presence.announcing.subscribe(),
+            alarm: presence.alarm(),
             claim: presence.spend_claim.clone(),
             state: Mutex::default(),
             wake: Notify::new(),
@@ -238,8 +237,7 @@ impl Shared {
 
     /// The announcer publishes every second, so its connection learns of an alarm without a post.
     fn has_alarm(&self) -> bool {
-        let connection = self.announcing.borrow().upgrade();
-        connection.is_some_and(|connection| connection.status().blocked())
+        *self.alarm.borrow()
     }
 
     /// During an alarm, any other obstacle is only a symptom.
