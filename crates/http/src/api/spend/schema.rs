@@ -4,10 +4,10 @@
 
 use serde::Serialize;
 use serde_json::json;
-use utoipa::openapi::RefOr;
 use utoipa::openapi::schema::{
     AnyOfBuilder, ArrayBuilder, KnownFormat, ObjectBuilder, Schema, SchemaFormat, SchemaType, Type,
 };
+use utoipa::openapi::{Ref, RefOr};
 use utoipa::{PartialSchema, ToSchema};
 
 use super::body::{LIMITS_MAX, RELEASE_AFTER_DEFAULT_S, RELEASE_AFTER_MAX_S};
@@ -110,13 +110,18 @@ fn bound() -> AnyOfBuilder {
 /// A reading with its limits.
 pub(super) struct SpendBody;
 
-impl ToSchema for SpendBody {}
+impl ToSchema for SpendBody {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        // Without a name, generated clients would call the type after one of its routes.
+        schemas.push((Limit::name().into(), Limit::schema()));
+    }
+}
 
 impl PartialSchema for SpendBody {
     fn schema() -> RefOr<Schema> {
         let mut schema = Reading::schema();
         if let RefOr::T(Schema::Object(spend)) = &mut schema {
-            let limits = ArrayBuilder::new().items(Limit::schema());
+            let limits = ArrayBuilder::new().items(Ref::from_schema_name(Limit::name()));
             let limits = limits.max_items(Some(LIMITS_MAX));
             spend.properties.retain(|name, _| name != "revision");
             spend.properties.insert("limits".to_owned(), limits.into());
