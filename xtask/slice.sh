@@ -3,8 +3,8 @@
 # turn, so each test is in exactly one slice, and similar tests are spread over all slices.
 set -eu
 
-# On two cores, a cluster test adds about 12 s, and the two or three tests that run alone add about a minute each.
-SLICE_TESTS_MAX=20
+# On two cores, a cluster test adds 10 to 20 s, and the two or three tests that run alone add about a minute each.
+SLICE_TESTS_MAX=12
 
 commit=${1-}
 if ! printf '%s\n' "$commit" | grep -Eqx '[0-9a-fA-F]{7,}'; then

@@ -48,7 +48,9 @@ STORAGE='disk::tests::crash:: ::a_fault_at_every_operation storage::backup:: sto
 LONGEST='disk::tests::crash::full::a_disk_that disk::run::block::tests::blocks_survive api::fair_usage::
     hostile::a_good_client memory::memory_is storage::only_copy:: storage::torn_backup::
     disk::tests::crash::a_fault_at purge::a_fault_at taking_back::full::a_fault_at
-    upgrade::a_new_backup full_disk::a_service_that_filled full_disk::erasures_and_backups damaged_backup::damage_in_any'
+    upgrade::a_new_backup full_disk::a_service_that_filled full_disk::erasures_and_backups damaged_backup::damage_in_any
+    crowded::a_complete_list_is_used_whole carry::wallets_stay_apart_across_pages stretches::listing_the_changed
+    void_checks::the_last_row_of_a_large_pipe readings::an_expiry_changes_no_answer many_groups::later_pages_show'
 
 # Beside clusters under load, Chromium gets too little processor time.
 BROWSER='dashboard:: proxied_names::the_dashboard partitions::the_dashboard moves::operators_see

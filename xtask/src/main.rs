@@ -49,6 +49,8 @@ enum Task {
     Test(stages::Options),
     /// Run the rest of CI: lints, storage, contracts, clients, browser, faults and the simulator
     Check(stages::How),
+    /// Build the release from which the upgrade tests start, ahead of their stage
+    OldestRelease,
     /// Run RabbitMQ, a coordinator and three counters as plain processes, until Ctrl-C
     Cluster(cluster::Options),
     /// Build the archive, the wheel, the .deb and the clients' packages into target/packages
@@ -94,6 +96,7 @@ fn main() -> ExitCode {
     let outcome = Workspace::find().and_then(|workspace| match task {
         Task::Test(options) => stages::test(&workspace, &options),
         Task::Check(how) => stages::check(&workspace, &how),
+        Task::OldestRelease => releases::build_oldest_rolling(&workspace).map(drop),
         Task::Cluster(options) => cluster::run(&workspace, &options),
         Task::Dist(options) => dist::run(&workspace, &options),
         Task::Instructions { install, renew } => {

@@ -2,7 +2,9 @@
 //!
 //! Invariant: a program is built once for each commit, and the working tree does not change.
 
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::workspace::{BUILD_LIMIT, Workspace, output, run};
@@ -61,6 +63,8 @@ pub fn build_with(
     let dir = workspace.target.join("releases").join(id.trim());
     let target = dir.join("target");
     let program = target.join(program);
+    // CI begins the build in the background, and a second one would replace its sources.
+    let _building = lock(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     if program.exists() {
         return Ok(program);
     }
@@ -77,4 +81,12 @@ pub fn build_with(
         .current_dir(&sources);
     run(&mut cargo, BUILD_LIMIT)?;
     Ok(program)
+}
+
+/// Waits until no other process builds in `dir`. The lock lasts as long as the file is open.
+fn lock(dir: &Path) -> io::Result<File> {
+    fs::create_dir_all(dir)?;
+    let file = File::create(dir.join("lock"))?;
+    file.lock()?;
+    Ok(file)
 }

@@ -18,12 +18,12 @@ fn names(kind: &str, count: usize) -> Vec<String> {
 
 #[test]
 fn each_test_is_in_exactly_one_slice_of_bounded_size() {
-    for (count, slices) in [(1, 1), (20, 1), (21, 2), (137, 7)] {
+    for (count, slices) in [(1, 1), (12, 1), (13, 2), (83, 7)] {
         let tests = names("cluster", count);
         let mut selected = Vec::new();
         for commit in 0xfff_fff0..0xfff_fff0 + slices {
             let lines = slice(&format!("{commit:x}"), &tests).stdout;
-            assert!((1..=20).contains(&lines.lines().count()), "{lines}");
+            assert!((1..=12).contains(&lines.lines().count()), "{lines}");
             selected.extend(lines.lines().map(str::to_owned));
         }
         selected.sort();
@@ -33,7 +33,7 @@ fn each_test_is_in_exactly_one_slice_of_bounded_size() {
 
 #[test]
 fn slow_tests_are_spread_evenly() {
-    let tests = [names("cluster", 120), names("stress", 14)].concat();
+    let tests = [names("cluster", 70), names("stress", 14)].concat();
     for commit in 0..7 {
         let lines = slice(&format!("{commit:07}"), &tests).stdout;
         assert_eq!(lines.matches("stress").count(), 2, "{lines}");
