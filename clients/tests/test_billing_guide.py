@@ -1,17 +1,21 @@
-"""The usage handler of docs/guides/billing.md, in FastAPI.
+"""Two recipes of docs/guides/billing.md: the usage handler in FastAPI, and the renaming of a tenant.
 
 Invariant: the code comes from the guide. Only the service's address, the deadline and the sign-in are replaced.
 """
 
 import json
+import os
 import re
+import subprocess
 import sys
 from pathlib import Path
 from typing import Any
 
-from harness import ROOT, WAIT_MAX_S, Proxy, Service, run
+from harness import PROGRAM, ROOT, WAIT_MAX_S, Proxy, Service, run
 
-(HANDLER,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/billing.md").read_text(), re.S)
+GUIDE = (ROOT / "docs/guides/billing.md").read_text()
+(HANDLER,) = re.findall(r"```python\n(.*?)```", GUIDE, re.S)
+(RENAMING,) = re.findall(r"```sh\n(headcount readings stark .*?)```", GUIDE, re.S)
 REQUESTS = """
 import json, sys
 from fastapi.testclient import TestClient
@@ -58,3 +62,24 @@ def test_outage_is_not_shown_as_zero_usage(app: Path, service: Service, proxy: P
     service.kill()
     (response,) = get_as_acme(app, proxy, "year=2025&month=5", deadline=0.1)
     assert response["status"] == 503
+
+
+def test_a_renaming_that_cannot_void_an_id_copies_nothing(service: Service, proxy: Proxy, tmp_path: Path) -> None:
+    for id, time, meter in [("both", "07-31", "calls"), ("both", "08-02", "tokens"), ("open", "08-03", "tokens")]:
+        reading = {"tenant": "stark", "id": id, "time": f"2025-{time}T00:00:00Z", "values": {meter: 5}}
+        service.http.post("/readings", json=reading).raise_for_status()
+    env = {**os.environ, "PATH": f"{Path(PROGRAM).parent}:{os.environ['PATH']}", "HEADCOUNT_URL": proxy.url}
+    where = {"cwd": tmp_path, "env": env}
+    close = "headcount close books --meter tokens --meter calls --from 2025-07-01 --to 2025-08-01"
+    run("sh", "-c", close, **where)
+
+    # Without -e, as in a terminal.
+    refused = subprocess.run(["sh", "-c", RENAMING], capture_output=True, text=True, **where)
+    assert refused.returncode == 1 and "also counts in the meter" in refused.stderr
+    assert run(PROGRAM, "readings", "cus-42", "--from", "2025-01-01", "--format", "ndjson", **where).stdout == ""
+
+    _, from_dry_run = RENAMING.split("\n", 1)
+    run("sh", "-c", f"sed -i '/\"both\"/d' open.ndjson && {from_dry_run}", **where)
+    (totals,) = tmp_path.glob("books/2025-09-01*/totals.ndjson")
+    rows = map(json.loads, totals.read_text().splitlines())
+    assert {row["tenant"]: row["value"] for row in rows} == {"cus-42": "5", "stark": "5"}
