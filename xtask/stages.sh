@@ -205,7 +205,7 @@ stage_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps --workspac
 
 # The commit whose exported items the client must keep: the last release, or the last break that the changelog names.
 # The other crates change freely.
-RELEASE=8ed20c3e
+RELEASE=ec40c2a9
 
 # Describes the client of the workspace in $1, as JSON in $2/doc. cargo-semver-checks would do so without the lock
 # file. The format is unstable, but the compiler is pinned.
