@@ -7,7 +7,7 @@ import os
 import re
 from pathlib import Path
 
-from harness import PYTHON, ROOT, WAIT_MAX_S, Proxy, Service, run
+from harness import NODE, PYTHON, ROOT, WAIT_MAX_S, Proxy, Service, run
 
 BLOCKS = dict(re.findall(r"```(\w+)\n(.*?)```", (ROOT / "docs/guides/clients.md").read_text(), re.S))
 
@@ -24,3 +24,10 @@ def test_example_prints_what_the_guide_shows_and_its_spool_can_be_flushed(
     assert "1 item" in run("sh", "-ec", BLOCKS["sh"].replace("python ", f"{PYTHON} "), **where).stdout
     headers = {"Authorization": f"Bearer {where['env']['HEADCOUNT_KEY']}"}
     assert service.http.get("/items/acme/count", headers=headers).json()["count"] == 1
+
+
+def test_the_example_for_node_prints_what_the_guide_shows(app: Path, service: Service, proxy: Proxy) -> None:
+    code = BLOCKS["js"].replace("http://localhost:3000", proxy.url)
+    (app / "usage.mjs").write_text(code.replace("deadlineMs: 2000", f"deadlineMs: {WAIT_MAX_S * 1000}"))
+    printed = run(NODE, app / "usage.mjs", env={**os.environ, "HEADCOUNT_KEY": service.require_key()}).stdout
+    assert [printed.strip()] == re.findall(r"// prints (.*)", code)
