@@ -67,6 +67,13 @@ pub(crate) async fn endure(cluster: &Arc<SimCluster>, coordinators: usize) {
     let fault = LastingFault::ALL[world.below(LastingFault::ALL.len() as u64) as usize];
     world.tell(format_args!("for long: {fault:?}, and {others:?} are down"));
     let cut_off = begin(cluster, fault, &survivor, coordinators);
+    if fault == LastingFault::QueueLacksMajority {
+        // Default reads may use another counter's queue, so the time to notice begins with the
+        // first barrier for all queues.
+        for node in (0..coordinators).filter_map(|number| cluster.coordinator(number)) {
+            read_strongly(&node).await;
+        }
+    }
     sleep(NOTICE_MAX).await;
     for _ in 0..SAMPLES {
         for coordinator in 0..coordinators {
@@ -155,10 +162,15 @@ pub(crate) async fn examine_reads(cluster: &SimCluster, coordinator: usize) -> b
     let mut are_exact = true;
     for _ in 0..COUNTS {
         are_exact &= examine_count(cluster, coordinator, &node).await;
-        let strong = "/items/t0/count?consistency=strong&timeout_ms=100";
-        node.run(node.routes.get(strong)).await;
+        read_strongly(&node).await;
     }
     are_exact
+}
+
+/// Sends a barrier to every counter that consumes.
+async fn read_strongly(node: &RunningCoordinator) {
+    let strong = "/items/t0/count?consistency=strong&timeout_ms=100";
+    node.run(node.routes.get(strong)).await;
 }
 
 async fn examine_count(cluster: &SimCluster, face: usize, node: &RunningCoordinator) -> bool {
