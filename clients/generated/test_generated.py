@@ -140,9 +140,7 @@ def test_go_has_64_bits_for_amounts_times_revisions_and_dimensions(tmp_path: Pat
     generate("go", tmp_path, f"models,apis,{ONLY_CODE}")
     sources = {path.stem: path.read_text() for path in (tmp_path / "client").glob("*.go")}
     assert [name for name, source in sources.items() if "float32" in source.lower()] == []
-    # Spends and reservations share their limits' models, which the generator names after the first of the two.
-    limit = "reserve_body_limits_inner"
-    for model in "event_time", "reading_values_value", f"{limit}_max", f"{limit}_from":
+    for model in "event_time", "reading_values_value", "limit_max", "limit_from":
         assert "Float64 *float64" in sources[f"model_{model}"], model
     for model in "reading_revision", "reading_dimensions_value":
         assert "Int64 *int64" in sources[f"model_{model}"], model
